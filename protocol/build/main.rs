@@ -22,6 +22,7 @@ const FILES: &[&str] = &[
     "raftpb/raft.proto",
     "swarm/v1/advisor.proto",
     "swarm/v1/backup.proto",
+    "swarm/v1/changes.proto",
     "swarm/v1/compose_service.proto",
     "swarm/v1/diagnostics.proto",
     "swarm/v1/doubt.proto",
@@ -72,6 +73,7 @@ const CSI_FILE: &str = "csi/v1/csi.proto";
 const OWN: &[&str] = &[
     "swarm/v1/advisor.proto",
     "swarm/v1/backup.proto",
+    "swarm/v1/changes.proto",
     "swarm/v1/diagnostics.proto",
     "swarm/v1/doubt.proto",
     "swarm/v1/exec.proto",
@@ -167,6 +169,8 @@ fn configure() -> tonic_prost_build::Builder {
         .boxed(".swarm.v1.TaskSummary.recorded_error_reason")
         .boxed(".docker.swarmkit.v1.UpdateStatus.recorded_reason")
         .boxed(".swarm.v1.StartRunRequest.options")
+        .boxed(".swarm.v1.ChangeRequest.change.command")
+        .boxed(".swarm.v1.ChangeRequest.change.deployment")
         .boxed(".swarm.v1.CompareFolderRequest.rules")
         .boxed(".swarm.v1.ExecOutput.output.vitals")
         .boxed(".swarm.v1.FolderComparison.merge")

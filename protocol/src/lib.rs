@@ -22,6 +22,7 @@ pub mod error_code;
 pub mod exec;
 pub mod facts;
 pub mod finding;
+pub mod fitness;
 pub mod generic;
 pub mod grpc;
 pub mod harm;

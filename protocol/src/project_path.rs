@@ -69,6 +69,16 @@ impl MountPlace {
         let folder = path.ancestors().nth(inner.components().count())?;
         Some(PathBuf::from_iter(folder).display().to_string())
     }
+
+    /// Whether a whole volume stands for the path, and holds a folder.
+    pub fn is_folder_with_own_volume(&self) -> bool {
+        self.is_volume() && !self.is_file && self.part_of.is_empty()
+    }
+
+    /// Whether two places of one key hold the same data.
+    pub fn has_location_of(&self, other: &Self) -> bool {
+        self.node_id == other.node_id && self.path == other.path && self.part_of == other.part_of
+    }
 }
 
 impl Mount {

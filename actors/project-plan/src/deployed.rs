@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
     swarm::{
-        DependencyCondition, ListLocalVolumesResponse, MissingPaths, MountPlace, NetworkNodes,
-        ProjectData, ProjectPath, StackService, command_step::RemovedKind,
+        DependencyCondition, ListLocalVolumesResponse, ProjectData, ProjectPath, ProjectRecord,
+        StackService, command_step::RemovedKind,
     },
     wire::{Node, Service, ServiceSpec, Task},
 };
@@ -38,18 +38,12 @@ pub struct DeployedProject {
 
     /// Whether the cluster makes `sticky: require` the default. Only a deployment needs this and the following fields.
     pub is_required_by_default: bool,
-    /// The answer to [`crate::deployment::NodeQuestions::paths`].
-    pub missing_paths: MissingPaths,
-    /// Those of [`crate::deployment::NodeQuestions::volumes`] that no node has.
-    pub absent_volumes: BTreeSet<String>,
-    /// The places for the volumes of the project that have data but no user, by the names of these volumes.
-    pub unused_volumes: BTreeMap<String, Option<MountPlace>>,
+    /// The stored places and homes, without `data`.
+    pub places: ProjectRecord,
+    /// A random ID, with which the IDs of new places begin.
+    pub id_prefix: String,
     /// The folders of other projects that a move has turned into volumes.
     pub moved_paths: Vec<ProjectPath>,
-    /// The external networks that users have created in the engines of nodes, by their names.
-    pub engine_networks: BTreeMap<String, NetworkNodes>,
-    /// The IDs of the nodes that have each named volume of the services in those networks.
-    pub volume_holders: BTreeMap<String, BTreeSet<String>>,
     /// The IDs of the nodes to which the leader has bound each volume, also while no task uses it.
     pub bound_nodes: BTreeMap<String, BTreeSet<String>>,
 }

@@ -3,6 +3,7 @@
 
 pub mod attention;
 mod canaries;
+mod changes;
 pub mod connect;
 pub mod context;
 pub mod convergence;

@@ -123,12 +123,10 @@ async fn attempt(
     let request = DeployStackRequest {
         ticket: stored.ticket,
         restrictions: stored.restrictions,
-        places: prepared.places.take(),
         facts: Some(prepared.facts.clone()),
         ..Default::default()
     };
-    let announcements = &prepared.sent_folders.announcements;
-    let deployment = Deployment::new(&stack, flags, request, announcements, report);
+    let deployment = Deployment::new(&stack, flags, request, &prepared, report);
     let outcome = deployment.run(client).await;
     if flags.manner.dry_run || report.changes.is_none() {
         return outcome.and(reading_check);

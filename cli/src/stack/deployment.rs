@@ -14,7 +14,7 @@ use protocol::{
     container_option::HookPhase,
     finding::FindingCode,
     swarm::{
-        CompareFolderRequest, DeployStackRequest, DeploymentPlan, RolloutOptions,
+        CompareFolderRequest, DeployStackRequest, DeploymentPlan, PrepareRequest, RolloutOptions,
         rollout_options::Wait,
     },
     wire::{CreateNetworkRequest, ServiceSpec},
@@ -29,9 +29,13 @@ use super::{
     follow::{LocalPlan, OnFailure, RolloutView, SubmittedRevision},
     images::ImageResolution,
     options::DeployOptions,
-    plan, prune,
+    plan,
+    project::PreparedProject,
+    prune,
     report::Report,
-    rights, submitter, without_revision,
+    rights,
+    submitter::{Submitter, exceeds_limit},
+    without_revision,
 };
 use crate::{
     accept, annotations,
@@ -47,6 +51,8 @@ pub(super) struct Deployment<'d> {
     flags: &'d DeployOptions,
     /// The first message for the leader. It has a ticket as long as the stack is to get a revision.
     request: DeployStackRequest,
+    /// What every request of a project repeats.
+    project: Option<&'d PrepareRequest>,
     view: RolloutView,
     /// What the nodes with sent folders are told once the plan has passed its checks.
     announcements: &'d [CompareFolderRequest],
@@ -61,13 +67,12 @@ struct Submission {
 }
 
 impl<'d> Deployment<'d> {
-    /// Prepares a deployment. `request` has the ticket, the facts, the stored record of restrictions, and the places if the
-    /// leader's record must change.
+    /// Prepares a deployment. `request` has the ticket, the facts, and the stored record of restrictions.
     pub(super) fn new(
         stack: &'d Stack,
         flags: &'d DeployOptions,
         request: DeployStackRequest,
-        announcements: &'d [CompareFolderRequest],
+        prepared: &'d PreparedProject,
         report: &'d mut Report,
     ) -> Self {
         let view = rollout_view(stack, flags);
@@ -81,7 +86,9 @@ impl<'d> Deployment<'d> {
             ..request
         };
 
-        Self { stack, flags, announcements, request, view, report }
+        let project = prepared.request.as_deref();
+        let announcements = &prepared.sent_folders.announcements;
+        Self { stack, flags, request, project, view, announcements, report }
     }
 
     /// Deploys the stack, or with `--dry-run` only plans that.
@@ -186,8 +193,9 @@ impl<'d> Deployment<'d> {
                 "this manager or its leader is Docker, which stores none",
             )?;
         } else {
-            match submitter::check(client, &self.request, plan).await {
-                Err(error) if error.has_code(Code::Unimplemented) => self.forgo_revision(&error)?,
+            let submitter = Submitter { request: &self.request, project: self.project };
+            match submitter.check(client, plan).await {
+                Err(error) if exceeds_limit(&error) => self.forgo_revision(&error)?,
                 checked => return checked,
             }
         }
@@ -205,8 +213,9 @@ impl<'d> Deployment<'d> {
             return Ok(None);
         }
 
-        match submitter::submit(client, &self.request, plan, &mut self.report.findings).await {
-            Err(error) if error.has_code(Code::Unimplemented) => {
+        let submitter = Submitter { request: &self.request, project: self.project };
+        match submitter.submit(client, plan, &mut self.report.findings).await {
+            Err(error) if exceeds_limit(&error) => {
                 self.forgo_revision(&error)?;
                 Ok(None)
             }

@@ -2,7 +2,7 @@
 
 use protocol::swarm::{
     GetStackRequest, GetStackResponse, RollbackStackRequest, RolloutOptions, RolloutStep,
-    ServiceDifference, StackRevision, StackService,
+    ServiceDifference, StackRevision, StackService, change_request::Change,
 };
 use rollout::planner::is_change;
 use serde_json::json;
@@ -210,11 +210,10 @@ pub(super) async fn roll_back(
         ticket: Some(ticket),
         options: Some(RolloutOptions { wait: view.wait.into(), ..Default::default() }),
         revision: number.unwrap_or_default(),
-        dry_run: true,
         leaving_services: acceptance.service_names(name),
         accepted: acceptance.harms.codes.clone(),
     };
-    let answer = client.stacks.rollback(dry_run.clone()).await?.into_inner();
+    let answer = Box::pin(client.plan_change(Change::Rollback(dry_run.clone()))).await?;
     let planned = answer.stack.unwrap_or_default();
     let target = planned.revisions.first().map(|rollback| rollback.restores);
     let differences = read_revision(client, name, target).await?.differences;
@@ -229,9 +228,10 @@ pub(super) async fn roll_back(
     let mut outcome = Ok(());
     if !manner.dry_run {
         let revision = target.unwrap_or_default();
-        let request = RollbackStackRequest { revision, dry_run: false, ..dry_run };
-        let call = async |client: &mut Client| Ok(client.stacks.rollback(request.clone()).await?);
-        let stack = client.until_answered(call).await?.into_inner().stack.unwrap_or_default();
+        let request = Change::Rollback(RollbackStackRequest { revision, ..dry_run });
+        let call =
+            async |client: &mut Client| Ok(Box::pin(client.submit_change(request.clone())).await?);
+        let stack = client.until_answered(call).await?.stack.unwrap_or_default();
 
         view.report(&format!("Rolling back to revision {revision}"))?;
         outcome = Box::pin(view.follow(client, Some(SubmittedRevision { id, stack }), None)).await;

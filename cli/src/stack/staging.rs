@@ -83,12 +83,10 @@ async fn write_inputs(
     let request = DeployStackRequest {
         ticket: stored.ticket,
         restrictions: stored.restrictions,
-        places: prepared.places,
-        facts: Some(prepared.facts),
+        facts: Some(prepared.facts.clone()),
         accepted: harm::names(&HARMS_OF_DEPLOYED_SERVICES),
         ..Default::default()
     };
-    let deployment =
-        Deployment::new(&stack, options, request, &prepared.sent_folders.announcements, report);
+    let deployment = Deployment::new(&stack, options, request, &prepared, report);
     deployment.stage(client).await
 }

@@ -19,6 +19,9 @@ pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 /// The metadata key of an error about one service of a deployment, with its position in the request.
 pub const SERVICE_KEY: &str = "swarm-service";
 
+/// The metadata key that marks the refusal of a stack which exceeds a limit of revisions.
+pub const BEYOND_LIMIT_KEY: &str = "swarm-beyond-limit";
+
 /// The most services of a revision, including those that it removes or leaves alone.
 pub const SERVICES_MAX: usize = 5_000;
 

@@ -134,7 +134,7 @@ fn read_project(options: &compose::Options, nodes: &[NodeProfile]) -> Result<Sta
     let request = stack.prepare_request(local_node);
 
     let cluster = DeployedProject { nodes: listed, ..Default::default() };
-    stack.apply_preparation(&prepare(request, &cluster)).map_err(anyhow::Error::msg)?;
+    stack.apply_preparation(&prepare(request, &cluster).preparation).map_err(anyhow::Error::msg)?;
     Ok(stack)
 }
 

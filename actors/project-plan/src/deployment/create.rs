@@ -4,10 +4,12 @@ use std::mem;
 
 use protocol::{
     finding::FindingCode,
-    swarm::{CreateVerb, DependencyCondition, Preparation, PreparationRefusal, PrepareRequest},
+    swarm::{
+        CreateVerb, DependencyCondition, ObservedTasks, Preparation, PreparationRefusal,
+        PrepareRequest,
+    },
     wire::ServiceSpec,
 };
-use rollout::health::is_active;
 
 use crate::{DeployedProject, deployed::spec_of};
 
@@ -15,6 +17,7 @@ use crate::{DeployedProject, deployed::spec_of};
 pub(super) fn stop_in_advance(
     request: &mut PrepareRequest,
     project: &DeployedProject,
+    tasks: &ObservedTasks,
     preparation: &mut Preparation,
 ) -> Result<(), PreparationRefusal> {
     let Some(verb) = request.create else { return Ok(()) };
@@ -26,7 +29,7 @@ pub(super) fn stop_in_advance(
     for mut service in mem::take(&mut request.services) {
         let Some(spec) = &mut service.spec else { continue };
 
-        if is_kept(spec, verb, project) {
+        if is_kept(spec, verb, project, tasks) {
             let finding = FindingCode::ServiceKept.of_service(spec.name(), "is left as it is");
             preparation.findings.push(finding.with_remedy("deploy it with `swarmctl up`"));
             preparation.kept_services.push(spec.name().to_owned());
@@ -45,7 +48,12 @@ pub(super) fn stop_in_advance(
 }
 
 /// Whether the command leaves a service as it is. The job of a hook shares the fate of its service.
-fn is_kept(spec: &ServiceSpec, verb: CreateVerb, project: &DeployedProject) -> bool {
+fn is_kept(
+    spec: &ServiceSpec,
+    verb: CreateVerb,
+    project: &DeployedProject,
+    tasks: &ObservedTasks,
+) -> bool {
     // A schedule would start the job although it is stopped.
     if spec.has_schedule() {
         return true;
@@ -53,9 +61,10 @@ fn is_kept(spec: &ServiceSpec, verb: CreateVerb, project: &DeployedProject) -> b
 
     let owner_name = spec.hook_owner().unwrap_or(spec.name());
     let Some(deployed) = project.service(owner_name) else { return false };
+    let Some(observed) = tasks.services.get(owner_name) else { return false };
     if spec_of(deployed).is_placeholder() {
         return false;
     }
 
-    verb.keeps_deployed || is_active(deployed, &project.tasks)
+    verb.keeps_deployed || observed.is_active
 }

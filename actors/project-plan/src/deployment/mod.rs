@@ -3,34 +3,60 @@
 
 mod create;
 mod mounts;
+mod places;
 mod questions;
 mod rollback;
 
+use std::collections::BTreeMap;
+
 use protocol::{
-    swarm::{Preparation, PreparationRefusal, PrepareRequest, StackService},
+    swarm::{
+        ObservedTasks, Preparation, PreparationRefusal, PrepareRequest, ProjectRecord, StackService,
+    },
     wire::ServiceSpec,
 };
 use rollout::plan::{keep_one_writer, keep_one_writer_on_file_server};
 
-pub use self::{mounts::mount_plan, questions::NodeQuestions, rollback::restore_sent_folders};
-use crate::{DeployedProject, deployed::spec_of};
+pub use self::{questions::NodeQuestions, rollback::restore_sent_folders};
+use crate::{DeployedProject, deployed::spec_of, mounts::observe_tasks};
+
+/// The plan for the mounts of a project.
+#[derive(Debug, Default)]
+pub struct PreparedDeployment {
+    /// The part that the client gets.
+    pub preparation: Preparation,
+    /// The places and homes to store. It has no `data`, which is planned later, with the remaining fields.
+    pub record: ProjectRecord,
+    /// The new path of each project folder that has moved, by its old one.
+    pub moved_folders: BTreeMap<String, String>,
+    /// The recorded paths on which tasks may start without their data.
+    pub replaced_paths: Vec<String>,
+    /// The recorded paths of the client's node that are folders without any entry.
+    pub empty_paths: Vec<String>,
+}
 
 /// Returns the specs to deploy and the files to upload, or else a refusal.
-pub fn prepare(request: PrepareRequest, project: &DeployedProject) -> Preparation {
-    run_steps(request, project)
-        .unwrap_or_else(|refusal| Preparation { refusal: Some(refusal), ..Default::default() })
+pub fn prepare(request: PrepareRequest, project: &DeployedProject) -> PreparedDeployment {
+    let mut prepared = PreparedDeployment::default();
+    let Err(refusal) = run_steps(request, project, &mut prepared) else { return prepared };
+
+    let findings = prepared.preparation.findings;
+    let preparation = Preparation { refusal: Some(refusal), findings, ..Default::default() };
+    PreparedDeployment { preparation, ..Default::default() }
 }
 
 /// Leaves out what `create` keeps, plans the mounts, and then completes the specs.
 fn run_steps(
     mut request: PrepareRequest,
     project: &DeployedProject,
-) -> Result<Preparation, PreparationRefusal> {
+    prepared: &mut PreparedDeployment,
+) -> Result<(), PreparationRefusal> {
     let has_docker_manager = project.has_docker_manager();
-    let mut preparation = Preparation::default();
+    let tasks = request.tasks.take().unwrap_or_else(|| observe(project));
 
-    create::stop_in_advance(&mut request, project, &mut preparation)?;
-    mounts::replace_bind_mounts(&mut request, project, &mut preparation)?;
+    create::stop_in_advance(&mut request, project, &tasks, &mut prepared.preparation)?;
+    places::plan(&mut request, project, &tasks, prepared)?;
+    let preparation = &mut prepared.preparation;
 
     // Whether a service has data, and so must stop before its successor starts, depends on its final mounts.
     for spec in specs_mut(&mut request.services) {
@@ -53,12 +79,22 @@ fn run_steps(
         }
     }
 
-    for (name, found) in &project.engine_networks {
+    for (name, found) in request.answers.iter().flat_map(|answers| &answers.engine_networks) {
         preparation.engine_networks.insert(name.clone(), found.name_in_engine.clone());
     }
 
     preparation.services = request.services;
-    Ok(preparation)
+    preparation.answers = request.answers;
+    preparation.tasks = Some(tasks);
+    Ok(())
+}
+
+fn observe(project: &DeployedProject) -> ObservedTasks {
+    let mut services = BTreeMap::new();
+    for service in &project.services {
+        services.insert(spec_of(service).name().to_owned(), observe_tasks(service, &project.tasks));
+    }
+    ObservedTasks { services }
 }
 
 fn specs(services: &[StackService]) -> impl Iterator<Item = &ServiceSpec> {

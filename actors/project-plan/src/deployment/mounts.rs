@@ -1,26 +1,26 @@
 //! Has [`crate::mounts`] replace the bind mounts of a project by paths of nodes, volumes and secrets.
 
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, path::Path};
 
-use crate::mounts::{
-    self, ClusterSnapshot, DeclaredSources, DeployedMounts, FileFacts, FileKind, MountPlan,
-    MountRefusal, PathFacts, ProjectFolder, SentFile, SentFolder,
-};
 use protocol::{
     swarm::{
-        DirectMounts, FileUpload, FolderUpload, Preparation, PreparationRefusal, PrepareRequest,
-        ProjectCheckout, StackPlaces,
+        MountPlace, NodeAnswers, ObservedTasks, Preparation, PreparationRefusal, PrepareRequest,
+        ProjectCheckout, ProjectRecord,
         mount_source::{Declaration, Kind},
+        node_answers::Content,
     },
     wire::{Node, ServiceSpec},
 };
-use rollout::object::service::name;
 
 use super::{specs, specs_mut};
-use crate::DeployedProject;
+use crate::{
+    DeployedProject,
+    deployed::spec_of,
+    mounts::{
+        self, ClusterSnapshot, DeclaredSources, DeployedMounts, FileFacts, FileKind, MountRefusal,
+        PathFacts, ProjectFolder,
+    },
+};
 
 /// The sources of a checkout, sorted as the plan of mounts takes them.
 #[derive(Default)]
@@ -65,20 +65,33 @@ impl SortedSources {
     }
 }
 
-/// Rewrites the mounts and the constraints in a request, and adds the places and the uploads to its preparation.
+/// Rewrites the mounts and the constraints in a request, and adds the uploads to its preparation. Returns the `record` with
+/// the new places and homes.
 pub(super) fn replace_bind_mounts(
     request: &mut PrepareRequest,
+    checkout: &ProjectCheckout,
     project: &DeployedProject,
+    tasks: &ObservedTasks,
+    record: ProjectRecord,
     preparation: &mut Preparation,
-) -> Result<(), PreparationRefusal> {
-    let Some(checkout) = &request.checkout else { return Ok(()) };
+) -> Result<ProjectRecord, PreparationRefusal> {
     for spec in specs(&request.services).chain(specs(&request.unselected_services)) {
         check_described(spec, checkout)?;
     }
 
+    let answers = request.answers.clone().unwrap_or_default();
     let nodes = oldest_first(&project.nodes);
-    let cluster = cluster_snapshot(request, project, &nodes, &checkout.node_id);
+    let cluster = ClusterSnapshot {
+        nodes: &nodes,
+        local_node: Some(checkout.node_id.as_str()).filter(|node_id| !node_id.is_empty()),
+        record,
+        resets_places: request.resets_places,
+        deployed: deployed_mounts(project, tasks),
+        new_folder_volumes: answers.absent_volumes.iter().cloned().collect(),
+    };
+
     let mut sources = SortedSources::of(checkout);
+    add_answers(&mut sources.facts, answers);
     add_cluster_facts(&mut sources.facts, project);
 
     let folder = ProjectFolder {
@@ -100,17 +113,32 @@ pub(super) fn replace_bind_mounts(
         .map_err(|MountRefusal { service, reason }| PreparationRefusal { service, reason })?;
 
     preparation.findings.extend(findings);
-    add_plan(preparation, plan);
-    Ok(())
+    preparation.files = plan.files;
+    preparation.folders = plan.folders.into_values().collect();
+    preparation.direct_mounts = plan.direct_mounts;
+    Ok(plan.record)
+}
+
+fn add_answers(facts: &mut PathFacts, answers: NodeAnswers) {
+    facts.missing_paths = answers.missing_paths.unwrap_or_default();
+    facts.engine_networks = answers.engine_networks;
+
+    for (volume, nodes) in answers.volume_holders {
+        facts.volume_holders.insert(volume, nodes.ids.into_iter().collect());
+    }
+    for (volume, content) in answers.unused_volumes {
+        let place = match Content::try_from(content).unwrap_or_default() {
+            Content::Unknown => None,
+            Content::Folder => Some(MountPlace::default()),
+            Content::File => Some(MountPlace { is_file: true, ..Default::default() }),
+        };
+        facts.unused_volumes.insert(volume, place);
+    }
 }
 
 fn add_cluster_facts(facts: &mut PathFacts, project: &DeployedProject) {
-    facts.missing_paths.clone_from(&project.missing_paths);
-    facts.unused_volumes.clone_from(&project.unused_volumes);
     facts.moved_paths.clone_from(&project.moved_paths);
-    facts.volume_holders.clone_from(&project.volume_holders);
     facts.bound_nodes.clone_from(&project.bound_nodes);
-    facts.engine_networks.clone_from(&project.engine_networks);
 
     for spec in project.services.iter().filter_map(|service| service.spec.as_ref()) {
         let secrets = spec.container().into_iter().flat_map(|container| &container.secrets);
@@ -147,66 +175,19 @@ fn oldest_first(nodes: &[Node]) -> Vec<Node> {
     sorted
 }
 
-/// Returns what the plan of mounts knows about the cluster. With `--reset-mounts`, it knows no recorded place.
-fn cluster_snapshot<'c>(
-    request: &PrepareRequest,
+/// Describes the deployed services, except those that a rollout has created since the first plan.
+fn deployed_mounts(
     project: &DeployedProject,
-    nodes: &'c [Node],
-    local_node_id: &'c str,
-) -> ClusterSnapshot<'c> {
+    tasks: &ObservedTasks,
+) -> BTreeMap<String, DeployedMounts> {
     let mut deployed = BTreeMap::new();
-    for service in &project.services {
-        if let Some(mounts) = DeployedMounts::of(service, &project.tasks) {
-            deployed.insert(name(service).to_owned(), mounts);
+
+    for spec in project.services.iter().map(spec_of) {
+        if let Some(observed) = tasks.services.get(spec.name())
+            && let Some(mounts) = DeployedMounts::of(spec, observed)
+        {
+            deployed.insert(spec.name().to_owned(), mounts);
         }
     }
-
-    let places = match &request.places {
-        Some(recorded) if !request.resets_places => recorded.clone(),
-        Some(_) | None => StackPlaces::default(),
-    };
-
-    ClusterSnapshot {
-        nodes,
-        local_node: (!local_node_id.is_empty()).then_some(local_node_id),
-        places,
-        resets_places: request.resets_places,
-        deployed,
-        new_folder_volumes: project.absent_volumes.clone(),
-    }
-}
-
-/// Copies the places and the uploads of a plan into the answer for the client.
-fn add_plan(preparation: &mut Preparation, plan: MountPlan) {
-    let text = |path: &PathBuf| path.display().to_string();
-    preparation.places = Some(plan.places);
-
-    for SentFile { service, source, secret, target } in plan.sent_files {
-        preparation.files.push(FileUpload { service, source: text(&source), secret, target });
-    }
-    for (volume, SentFolder { key, source }) in plan.fills {
-        preparation.folders.push(FolderUpload { volume, key, source: text(&source) });
-    }
-    for (service, sources) in plan.followed_sources {
-        let read_only_sources = sources.iter().map(text).collect();
-        preparation.direct_mounts.push(DirectMounts { service, read_only_sources });
-    }
-}
-
-/// Returns the places and the uploads of a preparation, with paths of the client's machine.
-pub fn mount_plan(preparation: &Preparation) -> MountPlan {
-    let mut plan =
-        MountPlan { places: preparation.places.clone().unwrap_or_default(), ..Default::default() };
-
-    for FileUpload { service, source, secret, target } in preparation.files.clone() {
-        plan.sent_files.push(SentFile { service, source: source.into(), secret, target });
-    }
-    for FolderUpload { volume, key, source } in preparation.folders.clone() {
-        plan.fills.insert(volume, SentFolder { key, source: source.into() });
-    }
-    for DirectMounts { service, read_only_sources } in preparation.direct_mounts.clone() {
-        let sources = read_only_sources.into_iter().map(PathBuf::from).collect();
-        plan.followed_sources.insert(service, sources);
-    }
-    plan
+    deployed
 }

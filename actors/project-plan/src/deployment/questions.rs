@@ -7,11 +7,12 @@ use std::{
 
 use protocol::{
     local_volume::{is_name, is_system_path},
-    swarm::{ListLocalVolumesResponse, PrepareRequest, ProjectCheckout, StackPlaces},
+    swarm::{ListLocalVolumesResponse, PrepareRequest, ProjectCheckout, ProjectRecord},
     wire::{ServiceSpec, service_spec::Mode},
 };
 
 use super::specs;
+use crate::mounts::moves::PathChanges;
 
 /// The questions for all nodes.
 #[derive(Debug, Default)]
@@ -25,8 +26,8 @@ pub struct NodeQuestions {
 }
 
 impl NodeQuestions {
-    /// Returns the questions for a request. A plain stack has none.
-    pub fn of(request: &PrepareRequest) -> Self {
+    /// Returns the questions for a request that changes this record.
+    pub fn of(request: &PrepareRequest, record: &ProjectRecord) -> Self {
         let mut questions = Self::default();
         let Some(checkout) = &request.checkout else { return questions };
 
@@ -45,13 +46,25 @@ impl NodeQuestions {
 
         // A client on another machine has no node to ask.
         questions.folders.remove("");
-        request.places.iter().for_each(|places| questions.add_folders(places));
+
+        // If the project folder has moved, both the earlier and the present paths matter.
+        let mut followed = record.clone();
+        PathChanges::follow(&mut followed, checkout);
+        questions.add_folders(&followed);
+        questions.add_folders(record);
         questions
     }
 
-    /// Also asks for the directly mounted paths among some places.
-    pub fn add_folders(&mut self, places: &StackPlaces) {
-        for (key, place) in &places.paths {
+    /// Drops the questions about all paths that the record lacks.
+    pub fn keep_recorded_paths(&mut self, record: &ProjectRecord) {
+        self.paths.clear();
+        self.folders.clear();
+        self.add_folders(record);
+    }
+
+    /// Also asks for the directly mounted paths of a record.
+    fn add_folders(&mut self, record: &ProjectRecord) {
+        for (key, place) in &record.places {
             if key.starts_with("./") && !place.path.is_empty() && !place.node_id.is_empty() {
                 self.folders.entry(place.node_id.clone()).or_default().insert(place.path.clone());
             }
@@ -59,12 +72,8 @@ impl NodeQuestions {
     }
 
     /// Returns the volumes that a search proves to be absent. A node that has not answered may have any of them.
-    pub fn absent_volumes(search: ListLocalVolumesResponse) -> BTreeSet<String> {
-        if search.has_all_answers() {
-            search.absent_names.into_iter().collect()
-        } else {
-            BTreeSet::new()
-        }
+    pub fn absent_volumes(search: ListLocalVolumesResponse) -> Vec<String> {
+        if search.has_all_answers() { search.absent_names } else { Vec::new() }
     }
 }
 

@@ -65,7 +65,7 @@ impl MountPlanner<'_> {
             if old.r#type() == Type::Bind && self.sources.is_writable(new) {
                 let node_id = deployed.node_id.clone().unwrap_or_default();
                 let place = MountPlace { node_id, path: old.source.clone(), ..Default::default() };
-                self.plan.places.paths.entry(self.sources.key(new).to_owned()).or_insert(place);
+                self.plan.record.places.entry(self.sources.key(new).to_owned()).or_insert(place);
             }
         }
     }
@@ -107,7 +107,7 @@ impl MountPlanner<'_> {
     /// Whether any user of a source without a place gets a copy of it. In a checkout on a node, only the users with their
     /// home on that node mount it.
     fn is_sent(&self, source: &SharedSource<'_>) -> bool {
-        let recorded_homes = &self.plan.places.services;
+        let recorded_homes = &self.plan.record.homes;
         let mut homes = source.uses.iter().filter_map(|(spec, _)| recorded_homes.get(spec.name()));
         let has_user_elsewhere = homes.any(|home| !home.is_empty() && !self.is_local(Some(home)));
 
@@ -147,7 +147,7 @@ impl MountPlanner<'_> {
     fn direct_folder_around(&self, mount: &Mount) -> Option<(&String, &MountPlace)> {
         let key = Path::new(self.sources.key(mount));
         let is_around = |outer: &String| key.starts_with(outer) && key != Path::new(outer);
-        let around = self.plan.places.paths.iter().filter(|(outer, _)| is_around(outer));
+        let around = self.plan.record.places.iter().filter(|(outer, _)| is_around(outer));
 
         let innermost = around.max_by_key(|(outer, _)| outer.len());
         innermost.filter(|(_, place)| !place.path.is_empty() && !place.node_id.is_empty())
@@ -196,7 +196,7 @@ impl MountPlanner<'_> {
 
     /// Whether an earlier deployment has recorded that a user of a source may run on any node, so that it gets its files sent.
     fn has_user_without_home(&self, source: &SharedSource<'_>) -> bool {
-        let home_of = |spec: &ServiceSpec| self.plan.places.services.get(spec.name());
+        let home_of = |spec: &ServiceSpec| self.plan.record.homes.get(spec.name());
         source.uses.iter().any(|(spec, _)| home_of(spec).is_some_and(String::is_empty))
     }
 
@@ -204,7 +204,7 @@ impl MountPlanner<'_> {
     fn path_of_reader(&self, mount: &Mount) -> Option<MountPlace> {
         let has_writer =
             self.sources.is_writable(mount) || self.inactive_writer_around(mount).is_some();
-        let folder = &self.plan.places.folder;
+        let folder = &self.plan.record.folder;
         if !has_writer || !self.has_no_source(mount) || folder.is_empty() {
             return None;
         }
@@ -225,7 +225,7 @@ impl MountPlanner<'_> {
         let mount = source.mount;
         let written = self.inactive_writer_around(mount)?;
         let written_key = key_of(written, self.project);
-        let written_place = self.plan.places.paths.get(&written_key);
+        let written_place = self.plan.record.places.get(&written_key);
 
         let has_copy =
             source.uses.iter().any(|(spec, own)| self.has_deployed_copy(spec, own, None));
@@ -304,7 +304,7 @@ impl MountPlanner<'_> {
 
     /// Whether a service writes to a directly mounted folder around a place.
     pub(super) fn is_inside_written_folder(&self, inner: &MountPlace) -> bool {
-        let mut around = self.plan.places.paths.iter().filter(|(_, outer)| {
+        let mut around = self.plan.record.places.iter().filter(|(_, outer)| {
             let is_other_path = !outer.path.is_empty() && outer.path != inner.path;
             is_other_path
                 && outer.node_id == inner.node_id

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use protocol::wire::{Mount, Service, ServiceSpec, Task};
-
-use rollout::object::task::is_wanted;
-use rollout::second_writer::keeps_declared_volumes;
+use protocol::{
+    swarm::ServiceTasks,
+    wire::{Mount, Service, ServiceSpec, Task},
+};
+use rollout::{health::is_active, object::task::is_wanted, second_writer::keeps_declared_volumes};
 
 /// The mounts of a deployed service, and where its tasks are.
 #[derive(Debug, Default)]
@@ -21,21 +22,28 @@ pub struct DeployedMounts {
     pub is_pinned: bool,
 }
 
+/// Sums up the tasks of a service. `tasks` can include those of other services.
+pub fn observe_tasks(service: &Service, tasks: &[Task]) -> ServiceTasks {
+    let mut wanted = tasks.iter().filter(|task| task.service_id == service.id && is_wanted(task));
+
+    let nodes = BTreeSet::from_iter(wanted.clone().map(|task| task.node_id.as_str()));
+    let only_node = nodes.first().copied().filter(|_| nodes.len() == 1);
+
+    ServiceTasks {
+        node_id: only_node.unwrap_or_default().to_owned(),
+        has_image_volumes: wanted.any(keeps_declared_volumes),
+        is_active: is_active(service, tasks),
+    }
+}
+
 impl DeployedMounts {
-    /// Describes a service that has containers. `tasks` can include those of other services.
-    pub fn of(service: &Service, tasks: &[Task]) -> Option<Self> {
-        let spec = service.spec.as_ref()?;
+    /// Describes a service that has containers.
+    pub fn of(spec: &ServiceSpec, tasks: &ServiceTasks) -> Option<Self> {
         let mounts = spec.container()?.mounts.clone();
-        let own_tasks =
-            tasks.iter().filter(|task| task.service_id == service.id && is_wanted(task));
+        let is_bound_by_image = tasks.has_image_volumes && spec.binds_image_volumes();
 
-        let nodes = BTreeSet::from_iter(own_tasks.clone().map(|task| &task.node_id));
-        let only_node = nodes.first().filter(|node| nodes.len() == 1 && !node.is_empty());
-
-        let has_image_volumes = own_tasks.clone().any(keeps_declared_volumes);
-        let is_bound_by_image = has_image_volumes && spec.binds_image_volumes();
         Some(Self {
-            node_id: only_node.map(ToString::to_string),
+            node_id: Some(tasks.node_id.clone()).filter(|node_id| !node_id.is_empty()),
             is_compose: spec.is_of_project(),
             is_bound: is_bound_by_image || mounts.iter().any(Mount::binds),
             is_pinned: spec.required_node().is_some(),

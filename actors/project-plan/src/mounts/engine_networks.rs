@@ -1,14 +1,12 @@
 //! Keeps a service on the node whose Docker engine has one of its external networks, such as that of a shared proxy.
 
 use protocol::{
+    fitness::Fitness,
     swarm::NetworkNodes,
     wire::{Node, ServiceSpec},
 };
 
-use super::{
-    MountPlanner,
-    home::{can_run, is_active},
-};
+use super::MountPlanner;
 
 /// An external network that a user has created in the engines of some nodes.
 #[derive(Clone, Copy)]
@@ -58,7 +56,8 @@ impl MountPlanner<'_> {
         let networks = self.engine_networks(spec);
         let has_networks = |node: &Node| networks.iter().all(|network| network.is_on(&node.id));
         let is_suited = |node: &&Node| {
-            can_run(node, spec) && (has_networks(node) || self.has_volumes(spec, node))
+            node.fitness_for(spec) > Fitness::Unsuited
+                && (has_networks(node) || self.has_volumes(spec, node))
         };
         let preference = |node: &&Node| {
             let id = Some(node.id.as_str());
@@ -66,7 +65,7 @@ impl MountPlanner<'_> {
                 !self.has_volumes(spec, node),
                 !has_networks(node),
                 !self.meets_needs(spec, node),
-                !is_active(node),
+                !node.gets_tasks_now(),
                 id != self.present_node(spec),
             ];
             (shortcomings, self.other_members_on(spec, node), id != self.cluster.local_node)

@@ -3,36 +3,13 @@
 use std::collections::BTreeSet;
 
 use protocol::{
-    constraint::Constraint,
-    objects,
-    release::NodeProgram,
+    fitness::Fitness,
     swarm::MountPlace,
-    wire::{Mount, Node, ServiceSpec, node_spec::Availability, service_spec::Mode},
+    wire::{Mount, Node, ServiceSpec, service_spec::Mode},
 };
 
 use super::{FileKind, MountPlanner, RESET_ADVICE, node_needs::NeedsVerdict};
 use rollout::{group::group_of, object::node};
-
-/// Whether a node could run the containers of a service, as far as the node describes itself.
-pub(super) fn can_run(node: &Node, spec: &ServiceSpec) -> bool {
-    let Some(description) = &node.description else { return false };
-    let Some(container) = spec.container() else { return false };
-
-    let mut plugins = description.engine.iter().flat_map(|engine| &engine.plugins);
-    let has_engine = plugins.any(|plugin| plugin.name == "docker");
-    let has_devices = container.required_devices().all(|device| description.has_device(device));
-
-    let constraints = Constraint::parse_all(spec.constraints()).unwrap_or_default();
-    let stored = objects::Node::from(node.clone());
-    let meets_constraints = constraints.iter().all(|constraint| constraint.matches(&stored));
-
-    description.program().is_swarmd() && has_engine && has_devices && meets_constraints
-}
-
-/// Whether a node could also get new tasks of the service, which a retired `swarmd` does not.
-pub fn can_start(node: &Node, spec: &ServiceSpec) -> bool {
-    can_run(node, spec) && node.program() != NodeProgram::RETIRED
-}
 
 /// Whether a project has a port on one address and a service on the network of its node, which may call that port.
 pub(super) fn shares_loopback(specs: &[&ServiceSpec]) -> bool {
@@ -67,13 +44,6 @@ pub(super) fn is_global(spec: &ServiceSpec) -> bool {
 fn is_spread(spec: &ServiceSpec) -> bool {
     let has_placed_replicas = !spec.constraints().is_empty() && spec.replicas() > Some(1);
     is_global(spec) || has_placed_replicas
-}
-
-pub(super) fn is_active(node: &Node) -> bool {
-    let availability = node.spec.as_ref().map(|spec| spec.availability());
-    let is_retired = node.program() == NodeProgram::RETIRED;
-
-    !node::is_down(node) && !is_retired && availability == Some(Availability::Active)
 }
 
 impl MountPlanner<'_> {
@@ -159,7 +129,7 @@ impl MountPlanner<'_> {
     /// Returns the node that earlier deployments have recorded for a service or its mounts. Fails if there are two.
     pub(super) fn recorded_home(&self, spec: &ServiceSpec) -> Result<Option<String>, String> {
         let places = spec.bind_mounts().filter_map(|mount| self.recorded_place(mount));
-        let of_service = self.plan.places.services.get(spec.name());
+        let of_service = self.plan.record.homes.get(spec.name());
 
         let mut homes = BTreeSet::from_iter(places.map(|place| &place.node_id));
         homes.extend(of_service.filter(|node_id| self.keeps_home(spec, node_id)));
@@ -207,8 +177,11 @@ impl MountPlanner<'_> {
             || self.uses_loopback(spec)
             || self.joins_engine_network(spec)
             || self.runs_beside_traefik(spec);
-        let has_other_node =
-            self.cluster.nodes.iter().any(|node| node.id != home && can_run(node, spec));
+        let has_other_node = self
+            .cluster
+            .nodes
+            .iter()
+            .any(|node| node.id != home && node.fitness_for(spec) > Fitness::Unsuited);
 
         has_only_files && !has_other_reason && has_other_node
     }
@@ -223,7 +196,10 @@ impl MountPlanner<'_> {
 
     /// Fails if a service could never run on its home. A node that is down may still return.
     pub(super) fn check_home(&self, spec: &ServiceSpec, home: &str) -> Result<(), String> {
-        if self.node(home).is_some_and(|node| can_run(node, spec) || node::is_down(node)) {
+        if self
+            .node(home)
+            .is_some_and(|node| node.fitness_for(spec) > Fitness::Unsuited || node::is_down(node))
+        {
             return Ok(());
         }
 
@@ -242,12 +218,12 @@ impl MountPlanner<'_> {
     }
 
     pub(super) fn recorded_place(&self, mount: &Mount) -> Option<&MountPlace> {
-        self.plan.places.paths.get(self.sources.key(mount))
+        self.plan.record.places.get(self.sources.key(mount))
     }
 
     /// Whether an earlier deployment has decided on a service or on one of its mounts.
     fn has_records(&self, spec: &ServiceSpec) -> bool {
-        self.plan.places.services.contains_key(spec.name())
+        self.plan.record.homes.contains_key(spec.name())
             || spec.bind_mounts().any(|mount| self.recorded_place(mount).is_some())
             || spec.bind_mounts().any(|mount| self.sent_folder_around(mount).is_some())
     }
@@ -263,7 +239,7 @@ impl MountPlanner<'_> {
     /// Whether a service is placed as for a bind mount, because it has a volume that stands for a folder of a node. A
     /// volume that began without such a record has its node already, and binds the service there.
     fn follows_folder_volume(&self, spec: &ServiceSpec) -> bool {
-        let recorded = self.cluster.places.services.get(spec.name());
+        let recorded = self.cluster.record.homes.get(spec.name());
         let has_home = recorded.is_some_and(|node_id| !node_id.is_empty());
         let mut mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
 
@@ -279,7 +255,8 @@ impl MountPlanner<'_> {
 
     /// Whether the constraints of a service, if it has any, let it run on a node.
     pub(super) fn is_allowed_on(&self, spec: &ServiceSpec, node_id: &str) -> bool {
-        spec.constraints().is_empty() || self.node(node_id).is_some_and(|node| can_run(node, spec))
+        spec.constraints().is_empty()
+            || self.node(node_id).is_some_and(|node| node.fitness_for(spec) > Fitness::Unsuited)
     }
 
     /// Returns the node that has the address of one of a service's ports.
@@ -289,7 +266,7 @@ impl MountPlanner<'_> {
     }
 
     fn oldest_node_for(&self, spec: &ServiceSpec) -> Result<String, String> {
-        match self.cluster.nodes.iter().find(|node| is_active(node) && can_run(node, spec)) {
+        match self.cluster.nodes.iter().find(|node| node.fitness_for(spec) == Fitness::StartsNow) {
             Some(node) => Ok(node.id.clone()),
             None => {
                 Err("no active node has a Docker engine and the required devices, and matches the \
@@ -306,29 +283,5 @@ impl MountPlanner<'_> {
     /// Returns the name of a node, or its ID if it was removed.
     pub(super) fn node_name(&self, id: &str) -> String {
         self.node(id).map_or(id, node::name).to_owned()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use protocol::{
-        release::Release,
-        wire::{NodeDescription, NodeSpec, TaskSpec, task_spec::Runtime},
-    };
-
-    use super::*;
-
-    #[test]
-    fn retired_node_stays_a_home_but_becomes_none() {
-        let description = NodeDescription::of_swarmd(Release::of("0.5.0"));
-        let spec = Some(NodeSpec::default());
-        let node = Node { description: Some(description), spec, ..Default::default() };
-        let runtime = Some(Runtime::Container(Default::default()));
-        let task = Some(TaskSpec { runtime, ..Default::default() });
-        let service = ServiceSpec { task, ..Default::default() };
-
-        assert!(can_run(&node, &service));
-        assert!(!can_start(&node, &service));
-        assert!(!is_active(&node));
     }
 }

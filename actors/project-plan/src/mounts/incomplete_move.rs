@@ -2,17 +2,22 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use protocol::{swarm::FolderState, wire::ServiceSpec};
+use protocol::{
+    swarm::{FolderState, ProjectCheckout},
+    wire::ServiceSpec,
+};
 
 use super::sources::{starts_writer, writes_to};
 
-/// The disk of the machine that deploys a project.
-pub trait LocalDisk {
-    /// Whether a path is missing or has no files.
-    fn lacks_files(&self, path: &Path) -> bool;
+/// Whether the client has found a path missing or without files.
+fn lacks_files(checkout: &ProjectCheckout, path: &str) -> bool {
+    checkout.found_paths.get(path).is_some_and(|found| found.lacks_files)
+}
 
-    /// Whether symbolic links make two paths name the same file or folder.
-    fn is_same(&self, one: &Path, other: &Path) -> bool;
+/// Returns a path of the client without its symbolic links, if it exists.
+fn resolved<'c>(checkout: &'c ProjectCheckout, path: &str) -> Option<&'c String> {
+    let found = checkout.found_paths.get(path)?;
+    Some(&found.resolved_path).filter(|resolved| !resolved.is_empty())
 }
 
 /// A path that has moved with its project folder.
@@ -40,22 +45,25 @@ impl IncompleteMove {
     pub(super) fn of(
         moved: MovedPath<'_>,
         states: &BTreeMap<String, FolderState>,
-        disk: &impl LocalDisk,
+        checkout: &ProjectCheckout,
     ) -> Option<Self> {
-        let earlier = Path::new(moved.earlier);
-        let present = Path::new(moved.present);
-        let earlier_state = *states.get(moved.earlier)?;
+        let MovedPath { earlier, present } = moved;
+        let earlier_state = *states.get(earlier)?;
 
-        let is_earlier_in_use = earlier_state == FolderState::Intact && !disk.lacks_files(earlier);
-        if is_earlier_in_use && !disk.is_same(earlier, present) {
+        let is_earlier_in_use =
+            earlier_state == FolderState::Intact && !lacks_files(checkout, earlier);
+        let earlier_folder = resolved(checkout, earlier);
+        let is_same_folder =
+            earlier_folder.is_some() && earlier_folder == resolved(checkout, present);
+        if is_earlier_in_use && !is_same_folder {
             return Some(Self::WrittenAtEarlierPath);
         }
 
         // The node protects a path that it has recorded.
-        let is_recorded = states.get(moved.present) != Some(&FolderState::Unrecorded);
+        let is_recorded = states.get(present) != Some(&FolderState::Unrecorded);
         let had_no_data = match earlier_state {
             FolderState::Unrecorded | FolderState::DeletedEmpty => true,
-            FolderState::Intact => disk.lacks_files(earlier),
+            FolderState::Intact => lacks_files(checkout, earlier),
             FolderState::Replaced | FolderState::Emptied | FolderState::Deleted => false,
         };
         if is_recorded {
@@ -65,7 +73,7 @@ impl IncompleteMove {
             return Some(Self::NotUsedYet);
         }
 
-        if disk.lacks_files(present) { Some(Self::DataLost) } else { Some(Self::OtherFolder) }
+        if lacks_files(checkout, present) { Some(Self::DataLost) } else { Some(Self::OtherFolder) }
     }
 
     /// Returns why the `planned` services could start on the wrong data, now or later.
@@ -119,25 +127,16 @@ mod tests {
 
     const MOVED: MovedPath<'_> = MovedPath { earlier: "/old/data", present: "/new/data" };
 
-    /// A disk on which every path has files.
-    struct FullDisk {
-        has_link: bool,
-    }
-
-    impl LocalDisk for FullDisk {
-        fn lacks_files(&self, _: &Path) -> bool {
-            false
-        }
-
-        fn is_same(&self, _: &Path, _: &Path) -> bool {
-            self.has_link
-        }
-    }
-
-    fn judge_with_both_recorded(disk: &FullDisk) -> Option<IncompleteMove> {
+    /// Judges a move after which both paths have files, and the earlier one leads to `earlier_folder`.
+    fn judge_with_both_recorded(earlier_folder: &str) -> Option<IncompleteMove> {
         let states = [MOVED.earlier, MOVED.present].map(|path| (path.into(), FolderState::Intact));
 
-        IncompleteMove::of(MOVED, &states.into(), disk)
+        let mut checkout = ProjectCheckout::default();
+        for (path, folder) in [(MOVED.earlier, earlier_folder), (MOVED.present, MOVED.present)] {
+            checkout.found_paths.entry(path.into()).or_default().resolved_path = folder.into();
+        }
+
+        IncompleteMove::of(MOVED, &states.into(), &checkout)
     }
 
     fn service(source: &str, readonly: bool, replicas: u64) -> ServiceSpec {
@@ -159,14 +158,14 @@ mod tests {
 
     #[test]
     fn writes_at_the_earlier_path_count_although_the_node_knows_the_present_one() {
-        let verdict = judge_with_both_recorded(&FullDisk { has_link: false });
+        let verdict = judge_with_both_recorded(MOVED.earlier);
 
         assert_eq!(verdict, Some(IncompleteMove::WrittenAtEarlierPath));
     }
 
     #[test]
     fn link_at_the_earlier_path_is_no_second_folder() {
-        assert_eq!(judge_with_both_recorded(&FullDisk { has_link: true }), None);
+        assert_eq!(judge_with_both_recorded(MOVED.present), None);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Decides what becomes of the bind mounts of a Compose project, and on which nodes their services run. `swarmctl up`
+//! Decides what becomes of the bind mounts of a Compose project, and on which nodes their services run. The leader
 //! and the simulator both use this plan.
 //!
 //! The *key* of a source is its name on all machines, such as `./data`. Its *place* is a path on a node, or a volume.
@@ -22,17 +22,20 @@ mod warnings;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 use protocol::{
     finding::Finding,
-    swarm::{MissingPaths, MountPlace, NetworkNodes, ProjectPath, StackPlaces},
+    swarm::{
+        DirectMounts, FileUpload, FolderUpload, MissingPaths, MountPlace, NetworkNodes,
+        ProjectPath, ProjectRecord,
+    },
     wire::{Mount, Node, ServiceSpec},
 };
 
+pub use self::deployed::{DeployedMounts, observe_tasks};
 use self::sources::Sources;
-pub use self::{deployed::DeployedMounts, home::can_start};
 
 /// The way out that errors and warnings about places name.
 const RESET_ADVICE: &str =
@@ -81,8 +84,8 @@ pub struct ClusterSnapshot<'c> {
     /// The node that has the project's folder; `None` if the files must be sent.
     pub local_node: Option<&'c str>,
     /// What earlier deployments have recorded.
-    pub places: StackPlaces,
-    /// Whether the user has asked to choose all places again, so that `places` is empty.
+    pub record: ProjectRecord,
+    /// Whether the user has asked to choose all places again, so that `record` is empty.
     pub resets_places: bool,
     /// The services that the stack has, by name.
     pub deployed: BTreeMap<String, DeployedMounts>,
@@ -119,32 +122,12 @@ pub struct PathFacts {
 /// What a deployment has to do beside writing the rewritten specs.
 #[derive(Debug, Default)]
 pub struct MountPlan {
-    /// The record to store for later deployments.
-    pub places: StackPlaces,
-    /// The folder that each volume stands for, by the name of the volume.
-    pub fills: BTreeMap<String, SentFolder>,
-    pub sent_files: Vec<SentFile>,
-    /// The read-only sources that services mount from the project's folder, by the name of the service. Running
-    /// containers do not notice if a link in such a path leads to another release.
-    pub followed_sources: BTreeMap<String, Vec<PathBuf>>,
-}
-
-/// A writable folder, or a file with data, that reaches its services as a volume.
-#[derive(Debug)]
-pub struct SentFolder {
-    pub key: String,
-    pub source: PathBuf,
-}
-
-/// A file or folder that reaches a service as a secret. The plan has removed its mount.
-#[derive(Debug)]
-pub struct SentFile {
-    pub service: String,
-    pub source: PathBuf,
-    /// The name of the secret.
-    pub secret: String,
-    /// The path in the container.
-    pub target: String,
+    /// The places and homes for later deployments. New places have no IDs yet.
+    pub record: ProjectRecord,
+    /// By the names of their volumes.
+    pub folders: BTreeMap<String, FolderUpload>,
+    pub files: Vec<FileUpload>,
+    pub direct_mounts: Vec<DirectMounts>,
 }
 
 /// Why a service cannot be deployed.
@@ -170,14 +153,14 @@ pub fn plan(
         declared,
         facts,
         group_members: together::group_members(&all),
-        members_sharing_home: together::members_sharing_home(&all, &cluster.places),
+        members_sharing_home: together::members_sharing_home(&all, &cluster.record),
         expected_nodes: BTreeMap::new(),
         parts: BTreeSet::new(),
         sent_without_place: Vec::new(),
         sources: Sources::new(project, &all, &cluster.deployed),
         shares_loopback: home::shares_loopback(&all),
         network_groups: together::network_groups(&all),
-        plan: MountPlan { places: cluster.places.clone(), ..MountPlan::default() },
+        plan: MountPlan { record: cluster.record.clone(), ..MountPlan::default() },
         findings: Vec::new(),
     };
 

@@ -10,11 +10,10 @@ use protocol::{
     finding::{Finding, FindingCode},
     project_path::volume_of,
     remedy,
-    swarm::{FolderState, MountPlace, ProjectOrigin, StackPlaces},
+    swarm::{FolderState, MountPlace, ProjectCheckout, ProjectOrigin, ProjectRecord},
     wire::ServiceSpec,
 };
 
-pub use super::incomplete_move::LocalDisk;
 use super::{
     incomplete_move::{IncompleteMove, MovedPath},
     sources::{starts_writer, writes_to},
@@ -28,6 +27,8 @@ pub struct PathChanges {
     pub moved_folders: BTreeMap<String, String>,
     /// The paths that were replaced together with their project folder.
     pub replaced_paths: Vec<String>,
+    /// The paths that are folders without any entry.
+    pub empty_paths: Vec<String>,
     /// The paths that the compose files still name, and that no longer exist.
     pub deleted_paths: Vec<String>,
     /// The paths in other folders that no longer exist, by their keys.
@@ -56,7 +57,7 @@ enum FolderHistory {
 impl FolderHistory {
     fn of(key: &str, place: &MountPlace, origin: &ProjectOrigin) -> Self {
         let are_known = !place.folder_identity.is_empty() && !origin.folder_identity.is_empty();
-        let Some(earlier) = folder_of(key, place).filter(|_| are_known) else {
+        let Some(earlier) = place.project_folder(key).filter(|_| are_known) else {
             return Self::Uneventful;
         };
 
@@ -73,16 +74,12 @@ impl FolderHistory {
 }
 
 impl PathChanges {
-    /// Lets the places on a node follow their folder, which is now `origin`, and finds those that are gone.
-    pub fn follow(
-        places: &mut StackPlaces,
-        node_id: &str,
-        origin: &ProjectOrigin,
-        exists: impl Fn(&Path) -> bool,
-    ) -> Self {
+    /// Lets the places on the node of a checkout follow their folder, and finds those that are gone.
+    pub fn follow(record: &mut ProjectRecord, checkout: &ProjectCheckout) -> Self {
+        let origin = &checkout.origin.clone().unwrap_or_default();
         let mut changes = Self::default();
 
-        for (key, place) in places.paths.iter_mut().filter(|(_, place)| place.node_id == node_id) {
+        for (key, place) in local_places(record, checkout) {
             let history = FolderHistory::of(key, place, origin);
             if let FolderHistory::MovedFrom(earlier) = &history {
                 changes.moved_folders.insert(earlier.clone(), origin.folder.clone());
@@ -95,7 +92,12 @@ impl PathChanges {
             }
 
             let path = place.path.clone();
-            let is_missing = !exists(Path::new(&path));
+            let found = checkout.found_paths.get(&path).cloned().unwrap_or_default();
+            if found.has_no_entry {
+                changes.empty_paths.push(path.clone());
+            }
+
+            let is_missing = found.is_missing;
             if is_missing && is_of_other_checkout(key, place, origin) {
                 changes.lost_paths.insert(key.clone(), path);
             } else if is_missing {
@@ -107,18 +109,18 @@ impl PathChanges {
         changes
     }
 
-    /// Replaces the guesses of this machine by the `states` that the nodes have reported for the planned `places`.
+    /// Replaces the guesses of the client by the `states` that the nodes have reported for the planned `record`.
     pub fn follow_reports(
         &mut self,
         states: &BTreeMap<String, FolderState>,
-        places: &StackPlaces,
-        disk: &impl LocalDisk,
+        record: &ProjectRecord,
+        checkout: &ProjectCheckout,
     ) {
-        for place in places.paths.values() {
+        for place in record.places.values() {
             let path = &place.path;
             let Some(state) = states.get(path) else { continue };
 
-            self.record_incomplete_move(path, states, disk);
+            self.record_incomplete_move(path, states, checkout);
 
             match state {
                 FolderState::Unrecorded if self.earlier_paths.contains_key(path) => {}
@@ -143,11 +145,11 @@ impl PathChanges {
         &mut self,
         path: &str,
         states: &BTreeMap<String, FolderState>,
-        disk: &impl LocalDisk,
+        checkout: &ProjectCheckout,
     ) {
         let Some(earlier) = self.earlier_paths.get(path) else { return };
         let moved = MovedPath { earlier, present: path };
-        let Some(incomplete) = IncompleteMove::of(moved, states, disk) else { return };
+        let Some(incomplete) = IncompleteMove::of(moved, states, checkout) else { return };
 
         match incomplete {
             IncompleteMove::DataLost => self.replaced_paths.push(path.to_owned()),
@@ -171,8 +173,8 @@ impl PathChanges {
 
     /// Takes back each incomplete move of a path to which no `planned` service writes, so that the deployment of its writer
     /// notices the move again.
-    pub fn take_back_unused_moves(&mut self, places: &mut StackPlaces, planned: &[&ServiceSpec]) {
-        for (key, place) in &mut places.paths {
+    pub fn take_back_unused_moves(&mut self, record: &mut ProjectRecord, planned: &[&ServiceSpec]) {
+        for (key, place) in &mut record.places {
             let is_written = planned.iter().any(|spec| writes_to(spec, &place.path));
             if is_written || !self.incomplete_moves.contains_key(&place.path) {
                 continue;
@@ -186,19 +188,23 @@ impl PathChanges {
         }
     }
 
-    /// Refuses the held paths that lie in another checkout than `local_folder`, which is `None` on any other machine. That checkout
+    /// Refuses the held paths that lie in another checkout than this one. That checkout
     /// may only have moved, and a later deployment from there would then return to the old data.
     pub fn refuse_paths_of_other_checkouts(
         &mut self,
         project: &str,
-        places: &StackPlaces,
-        local_folder: Option<&str>,
+        record: &ProjectRecord,
+        checkout: &ProjectCheckout,
     ) {
+        let local_origin = checkout.origin.as_ref().filter(|_| !checkout.node_id.is_empty());
+        let local_folder = local_origin.map(|origin| origin.folder.as_str());
+
         for (key, place) in
-            places.paths.iter().filter(|(_, place)| self.held_paths.contains_key(&place.path))
+            record.places.iter().filter(|(_, place)| self.held_paths.contains_key(&place.path))
         {
-            let is_in_this_checkout = local_folder
-                .is_some_and(|local| folder_of(key, place).is_none_or(|folder| folder == local));
+            let is_in_this_checkout = local_folder.is_some_and(|local| {
+                place.project_folder(key).is_none_or(|folder| folder == local)
+            });
             if is_in_this_checkout {
                 continue;
             }
@@ -270,35 +276,43 @@ fn replaced_folder(path: &str) -> Finding {
 }
 
 /// Whether a server writes to a path. The folder of a job does not exist before its first run, and may be deleted.
-pub fn expects_data_in(spec: &ServiceSpec, path: &str) -> bool {
+pub(crate) fn expects_data_in(spec: &ServiceSpec, path: &str) -> bool {
     !spec.is_job() && starts_writer(spec, path)
 }
 
 /// Marks the places that are not `stored` yet, if their nodes have reported `states` for them.
 pub fn record_checked_places(
-    places: &mut StackPlaces,
-    stored: &StackPlaces,
+    record: &mut ProjectRecord,
+    stored: &ProjectRecord,
     states: &BTreeMap<String, FolderState>,
 ) {
-    for (key, place) in &mut places.paths {
-        if !stored.paths.contains_key(key) && states.contains_key(&place.path) {
+    for (key, place) in &mut record.places {
+        if !stored.places.contains_key(key) && states.contains_key(&place.path) {
             place.is_checked_by_node = true;
         }
     }
 }
 
 /// Records in the places inside a project folder what identifies that folder.
-pub fn record_folder(places: &mut StackPlaces, node_id: &str, origin: &ProjectOrigin) {
-    for (key, place) in places.paths.iter_mut().filter(|(_, place)| place.node_id == node_id) {
-        if folder_of(key, place).as_ref() == Some(&origin.folder) {
+pub fn record_folder(record: &mut ProjectRecord, checkout: &ProjectCheckout) {
+    let Some(origin) = &checkout.origin else { return };
+
+    for (key, place) in local_places(record, checkout) {
+        if place.project_folder(key).as_ref() == Some(&origin.folder) {
             place.folder_identity.clone_from(&origin.folder_identity);
         }
     }
 }
 
-/// Returns the project folder in which a place was recorded: `/srv/shop` for `./pg` at `/srv/shop/pg`.
-pub fn folder_of(key: &str, place: &MountPlace) -> Option<String> {
-    place.project_folder(key)
+/// Returns the places on the node of a checkout. A checkout on any other machine has none.
+fn local_places<'r>(
+    record: &'r mut ProjectRecord,
+    checkout: &ProjectCheckout,
+) -> Vec<(&'r String, &'r mut MountPlace)> {
+    let is_local =
+        |place: &MountPlace| !checkout.node_id.is_empty() && place.node_id == checkout.node_id;
+
+    record.places.iter_mut().filter(|(_, place)| is_local(place)).collect()
 }
 
 /// Whether a relative key, such as `../shared`, names another path in this project folder than the recorded one.
@@ -323,10 +337,10 @@ mod tests {
             ..Default::default()
         };
         let place = MountPlace { path: "/new/data".into(), ..Default::default() };
-        let mut places =
-            StackPlaces { paths: [("./data".into(), place)].into(), ..Default::default() };
+        let mut record =
+            ProjectRecord { places: [("./data".into(), place)].into(), ..Default::default() };
 
-        changes.take_back_unused_moves(&mut places, &[]);
+        changes.take_back_unused_moves(&mut record, &[]);
 
         let facts = protocol::swarm::DataFacts {
             moved_folders: changes.moved_folders,
@@ -340,6 +354,6 @@ mod tests {
         }
 
         assert_eq!(sources, ["/old/data", "/new/conf"]);
-        assert_eq!(places.paths["./data"].path, "/old/data");
+        assert_eq!(record.places["./data"].path, "/old/data");
     }
 }

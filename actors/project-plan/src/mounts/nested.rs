@@ -50,7 +50,7 @@ impl MountPlanner<'_> {
 
     /// Whether a service has a single task, and one node has both its own data and that of these mounts.
     pub(super) fn can_run_beside(&self, spec: &ServiceSpec, nested: &[Mount]) -> bool {
-        let own_node = self.plan.places.services.get(spec.name()).map(String::as_str);
+        let own_node = self.plan.record.homes.get(spec.name()).map(String::as_str);
         let mut nodes = BTreeSet::from_iter(own_node.into_iter().chain(self.node_of_volumes(spec)));
 
         for inner in nested {

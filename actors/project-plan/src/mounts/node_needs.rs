@@ -4,13 +4,14 @@ use std::fmt;
 
 use protocol::{
     finding::FindingCode,
+    fitness::Fitness,
     local_volume::is_system_path,
     wire::{Node, ServiceSpec},
 };
 
 use super::{
     MountPlanner,
-    home::{can_start, has_address, is_active, port_addresses},
+    home::{has_address, port_addresses},
 };
 use rollout::object::{listed, node};
 
@@ -79,7 +80,11 @@ impl MountPlanner<'_> {
     }
 
     fn candidates(&self, spec: &ServiceSpec) -> Vec<&Node> {
-        self.cluster.nodes.iter().filter(|node| can_start(node, spec)).collect()
+        self.cluster
+            .nodes
+            .iter()
+            .filter(|node| node.fitness_for(spec) >= Fitness::StartsLater)
+            .collect()
     }
 
     /// Chooses a node for a service if only some of its nodes have what it needs.
@@ -108,7 +113,7 @@ impl MountPlanner<'_> {
     /// with the project's folder, and then the oldest.
     fn best_new_node<'n>(&self, spec: &ServiceSpec, suited: Vec<&'n Node>) -> Option<&'n Node> {
         let is_local = |node: &Node| self.cluster.local_node == Some(&node.id);
-        let usable = suited.into_iter().filter(|node| is_active(node) || is_local(node));
+        let usable = suited.into_iter().filter(|node| node.gets_tasks_now() || is_local(node));
 
         usable.min_by_key(|node| {
             let is_silent = self.facts.missing_paths.silent_node_ids.contains(&node.id);
@@ -123,7 +128,7 @@ impl MountPlanner<'_> {
         };
         let is_on_node = |member: &String| {
             let running_on = self.cluster.deployed.get(member).and_then(|one| one.node_id.as_ref());
-            self.plan.places.services.get(member) == Some(&node.id) || running_on == Some(&node.id)
+            self.plan.record.homes.get(member) == Some(&node.id) || running_on == Some(&node.id)
         };
 
         members.iter().filter(|member| *member != spec.name() && is_on_node(member)).count()

@@ -4,12 +4,12 @@
 use std::{path::Path, slice};
 
 use protocol::{
+    fitness::Fitness,
     project_path::volume_of,
-    swarm::MountPlace,
     wire::{Mount, ServiceSpec},
 };
 
-use super::{FileKind, MountPlanner, home::can_start};
+use super::{FileKind, MountPlanner};
 
 impl MountPlanner<'_> {
     /// Returns the key of the folder of whose volume a source without a place becomes a part.
@@ -54,7 +54,7 @@ impl MountPlanner<'_> {
         for (source, _) in self.sources.keys.iter().filter(|(_, key)| parent.starts_with(key)) {
             let outer = Mount { source: source.clone(), ..inner.clone() };
             let has_own_volume = match self.recorded_place(&outer) {
-                Some(place) => *place == MountPlace::default(),
+                Some(place) => place.is_folder_with_own_volume(),
                 None => self.cluster.local_node.is_none() && found.is_none(),
             };
 
@@ -67,7 +67,8 @@ impl MountPlanner<'_> {
     }
 
     pub(super) fn all_nodes_mount_inner_folders(&self, spec: &ServiceSpec) -> bool {
-        let suitable = self.cluster.nodes.iter().filter(|node| can_start(node, spec));
+        let suitable =
+            self.cluster.nodes.iter().filter(|node| node.fitness_for(spec) >= Fitness::StartsLater);
         let nodes = Vec::from_iter(suitable.filter_map(|node| node.description.as_ref()));
 
         !nodes.is_empty() && nodes.iter().all(|node| node.mounts_inner_folders())

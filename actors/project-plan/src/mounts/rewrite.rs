@@ -1,19 +1,18 @@
 //! Replaces each bind mount of a service by a path of a node, a volume or a secret, and says so.
 
-use std::{
-    mem,
-    path::{Path, PathBuf},
-};
+use std::{mem, path::Path};
 
 use protocol::{
     container_option::PortAddress,
     finding::FindingCode,
     project_path::volume_of,
-    swarm::{MountPlace, ProjectPath},
+    swarm::{
+        DirectMounts, FileUpload, FolderUpload, MountPlace, PlacedMount, ProjectPath, ServicePlaces,
+    },
     wire::{ContainerSpec, Mount, ServiceSpec, mount::Type},
 };
 
-use super::{FileKind, MountPlanner, RESET_ADVICE, SentFile, SentFolder};
+use super::{FileKind, MountPlanner, RESET_ADVICE};
 use crate::facts::volume_mount::VolumePlace;
 
 /// How much of the name of a sent file's secret may precede its checksum. Later versions add a number.
@@ -42,6 +41,7 @@ fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
 impl MountPlanner<'_> {
     /// Replaces the bind mounts of a service, and ties it to its home if it has one.
     pub(super) fn add_service(&mut self, spec: &mut ServiceSpec) -> Result<(), String> {
+        spec.set_places(ServicePlaces::default());
         if !self.may_need_home(spec) {
             self.forget_home_of_own_pin(spec);
             return Ok(());
@@ -52,21 +52,15 @@ impl MountPlanner<'_> {
         let reason = self.reason_for_home(spec);
         self.find_unmet_needs(spec, home.as_deref());
 
-        self.plan.places.services.insert(name.clone(), home.clone().unwrap_or_default());
+        self.plan.record.homes.insert(name.clone(), home.clone().unwrap_or_default());
         if self.is_local(home.as_deref()) {
             self.note_followed_sources(spec);
             if spec.bind_mounts().any(|mount| self.sources.key(mount).starts_with("./")) {
-                self.plan.places.folder = self.project.path.display().to_string();
+                self.plan.record.folder = self.project.path.display().to_string();
             }
         }
 
-        for mount in mem::take(&mut container(spec).mounts) {
-            if mount.r#type() == Type::Bind {
-                self.add_bind_mount(mount, spec, home.as_deref())?;
-            } else {
-                container(spec).mounts.push(mount);
-            }
-        }
+        self.replace_bind_mounts(spec, home.as_deref())?;
 
         let Some(home) = home else {
             let node = match self.node_of_volumes(spec) {
@@ -91,9 +85,35 @@ impl MountPlanner<'_> {
         Ok(())
     }
 
+    /// Replaces the bind mounts of a service where they stand, and notes the key of each.
+    fn replace_bind_mounts(
+        &mut self,
+        spec: &mut ServiceSpec,
+        home: Option<&str>,
+    ) -> Result<(), String> {
+        let mut placed = Vec::new();
+
+        for mount in mem::take(&mut container(spec).mounts) {
+            if mount.r#type() == Type::Bind {
+                let key = self.sources.key(&mount).to_owned();
+                placed.push(PlacedMount {
+                    target: mount.target.clone(),
+                    key,
+                    ..Default::default()
+                });
+                self.add_bind_mount(mount, spec, home)?;
+            } else {
+                container(spec).mounts.push(mount);
+            }
+        }
+
+        spec.set_places(ServicePlaces { mounts: placed, ..Default::default() });
+        Ok(())
+    }
+
     /// Forgets the former home of a service whose user now pins it there, because that pin would count as generated.
     fn forget_home_of_own_pin(&mut self, spec: &ServiceSpec) {
-        let homes = &mut self.plan.places.services;
+        let homes = &mut self.plan.record.homes;
         let Some(former_home) = homes.get(spec.name()) else { return };
 
         if spec.requires_node(former_home) {
@@ -132,8 +152,9 @@ impl MountPlanner<'_> {
         };
         let read_only = of_project()
             .filter(|mount| !self.sources.is_writable(mount) && !stays_with_data(mount));
-        let sources = read_only.map(|mount| PathBuf::from(&mount.source)).collect();
-        self.plan.followed_sources.insert(spec.name().to_owned(), sources);
+        let read_only_sources = read_only.map(|mount| mount.source.clone()).collect();
+        let service = spec.name().to_owned();
+        self.plan.direct_mounts.push(DirectMounts { service, read_only_sources });
     }
 
     /// Adds what stands for a bind mount to a spec, and records the place of a writable source.
@@ -161,7 +182,7 @@ impl MountPlanner<'_> {
     /// Records the place of a source. If that is a part of an outer folder's volume, that folder stays a volume too, even if
     /// none of its own services is deployed yet.
     pub(super) fn record_place(&mut self, mount: &Mount, place: MountPlace) {
-        let paths = &mut self.plan.places.paths;
+        let paths = &mut self.plan.record.places;
 
         if !place.part_of.is_empty() {
             paths.entry(place.part_of.clone()).or_default();
@@ -322,7 +343,7 @@ impl MountPlanner<'_> {
 
         let is_data_file = self.kind_of(&mount) == Some(FileKind::Other)
             && self.declared.data.contains(&mount.source);
-        if is_data_file && *place == MountPlace::default() {
+        if is_data_file && place.is_folder_with_own_volume() {
             return Err(format!(
                 "{key} was first deployed as a folder: give the file another name, and mount that"
             ));
@@ -337,9 +358,12 @@ impl MountPlanner<'_> {
 
         let source = self.sources.with_key(key);
         if let Some(source) = source {
-            self.plan
-                .fills
-                .insert(volume, SentFolder { key: key.to_owned(), source: source.into() });
+            let upload = FolderUpload {
+                volume: volume.clone(),
+                key: key.to_owned(),
+                source: source.to_owned(),
+            };
+            self.plan.folders.insert(volume, upload);
         }
 
         if (place.is_file || source.is_none()) && !self.declared.data.contains(&mount.source) {
@@ -371,9 +395,9 @@ impl MountPlanner<'_> {
                 .push(finding.with_remedy("add :ro, or declare it as `data` under x-swarm.files"));
         }
 
-        self.plan.sent_files.push(SentFile {
+        self.plan.files.push(FileUpload {
             service: service.to_owned(),
-            source: mount.source.into(),
+            source: mount.source,
             secret,
             target: mount.target,
         });

@@ -4,13 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
-    docker_api::is_engine_socket, finding::FindingCode, swarm::StackPlaces, wire::ServiceSpec,
+    docker_api::is_engine_socket, finding::FindingCode, fitness::Fitness, swarm::ProjectRecord,
+    wire::ServiceSpec,
 };
 
-use super::{
-    MountPlanner, RESET_ADVICE,
-    home::{can_run, is_active},
-};
+use super::{MountPlanner, RESET_ADVICE};
 
 /// The label that tells Traefik in which network it reaches a container.
 const NETWORK_LABEL: &str = "traefik.docker.network";
@@ -32,12 +30,12 @@ pub(super) fn network_groups(specs: &[&ServiceSpec]) -> Vec<Vec<ServiceSpec>> {
 /// Returns the names of the members of groups that have the same recorded home as another member of their group.
 pub(super) fn members_sharing_home(
     specs: &[&ServiceSpec],
-    places: &StackPlaces,
+    record: &ProjectRecord,
 ) -> BTreeSet<String> {
     let mut by_group_and_home = BTreeMap::<_, Vec<String>>::new();
 
     for spec in specs {
-        let home = places.services.get(spec.name()).filter(|home| !home.is_empty());
+        let home = record.homes.get(spec.name()).filter(|home| !home.is_empty());
         if let Some(group_and_home) = spec.group().zip(home) {
             by_group_and_home.entry(group_and_home).or_default().push(spec.name().to_owned());
         }
@@ -122,8 +120,9 @@ impl MountPlanner<'_> {
         }
 
         let nodes = self.cluster.nodes.iter();
-        let suitable = nodes
-            .filter(|node| is_active(node) && group.iter().all(|member| can_run(node, member)));
+        let suitable = nodes.filter(|node| {
+            group.iter().all(|member| node.fitness_for(member) == Fitness::StartsNow)
+        });
         // Among equal keys, the first and so the oldest node wins.
         match suitable.min_by_key(|node| Some(node.id.as_str()) != self.cluster.local_node) {
             Some(node) => Ok(node.id.clone()),
@@ -153,7 +152,7 @@ impl MountPlanner<'_> {
         let has_volumes =
             spec.task.as_ref().is_some_and(|task| task.binding_mounts().next().is_some());
         let has_record =
-            self.plan.places.services.get(spec.name()).is_some_and(|home| !home.is_empty());
+            self.plan.record.homes.get(spec.name()).is_some_and(|home| !home.is_empty());
 
         let may_have_home = match self.cluster.deployed.get(spec.name()) {
             Some(deployed) if !self.cluster.resets_places => deployed.is_pinned && has_record,
@@ -194,7 +193,7 @@ impl MountPlanner<'_> {
         let labelled = Vec::from_iter(specs.iter().filter(needs_traefik));
         let members = labelled.iter().copied().chain(specs.iter().filter(|spec| is_traefik(spec)));
 
-        let home_of = |spec: &&ServiceSpec| self.plan.places.services.get(spec.name()).cloned();
+        let home_of = |spec: &&ServiceSpec| self.plan.record.homes.get(spec.name()).cloned();
         let homes = BTreeSet::from_iter(members.map(|spec| home_of(spec).unwrap_or_default()));
         let is_together = homes.len() == 1 && !homes.contains("");
         if labelled.is_empty() || is_together || self.cluster.nodes.len() == 1 {

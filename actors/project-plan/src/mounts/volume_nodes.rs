@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::{
     project_path::volume_of,
     swarm::Sticky,
-    wire::{Mount, ServiceSpec},
+    wire::{Mount, Node, ServiceSpec},
 };
 
-use super::{MountPlanner, home::is_active};
+use super::MountPlanner;
 
 impl MountPlanner<'_> {
     /// Returns the node that has the volumes of a service. The bindings of the leader decide. They do not cover the volumes
@@ -41,7 +41,7 @@ impl MountPlanner<'_> {
 
         node_ids.retain(|id| self.is_allowed_on(spec, id));
         if spec.task.as_ref().is_some_and(|task| task.sticky() == Sticky::Prefer) {
-            node_ids.retain(|id| self.node(id).is_some_and(is_active));
+            node_ids.retain(|id| self.node(id).is_some_and(Node::gets_tasks_now));
         }
         node_ids
     }
@@ -77,7 +77,7 @@ impl MountPlanner<'_> {
     fn volumes_of(&self, spec: &ServiceSpec) -> Vec<String> {
         let named = spec.task.iter().flat_map(|task| task.binding_mounts());
 
-        let recorded_home = self.plan.places.services.get(spec.name());
+        let recorded_home = self.plan.record.homes.get(spec.name());
         let runs_elsewhere = recorded_home.is_some_and(|home| !self.is_local(Some(home)));
         let gets_files_sent = self.cluster.local_node.is_none() || runs_elsewhere;
         let of_sources =

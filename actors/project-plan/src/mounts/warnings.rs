@@ -48,7 +48,7 @@ impl MountPlanner<'_> {
             let resolved = Path::new(&self.project.files[&source_text].resolved);
 
             for (outer, outer_key) in &self.sources.keys {
-                let Some(place) = self.plan.places.paths.get(outer_key) else { continue };
+                let Some(place) = self.plan.record.places.get(outer_key) else { continue };
                 let is_inside = source.parent().is_some_and(|parent| parent.starts_with(outer));
                 let is_apart =
                     !source.starts_with(&place.path) && !resolved.starts_with(&place.path);
@@ -78,7 +78,7 @@ impl MountPlanner<'_> {
         for mount in spec.bind_mounts() {
             let key = self.sources.key(mount);
             let is_data_of_node = self.sources.is_of_node(mount) && !is_system_path(key);
-            let has_place = self.plan.places.paths.contains_key(key);
+            let has_place = self.plan.record.places.contains_key(key);
             if !is_data_of_node || has_place {
                 continue;
             }
@@ -124,6 +124,6 @@ impl MountPlanner<'_> {
 
     /// Whether the cluster has no place for a source yet. Renaming any other could leave data behind.
     fn is_new_source(&self, key: &str) -> bool {
-        !self.cluster.places.paths.contains_key(key)
+        !self.cluster.record.places.contains_key(key)
     }
 }

@@ -51,12 +51,24 @@ fn create_stops_new_services_and_keeps_those_that_run() {
     request.create = Some(CreateVerb::default());
     request.services[1].depends_on.insert("db".into(), DependencyCondition::Healthy.into());
 
-    let preparation = prepare(request, &shop());
+    let preparation = prepare(request, &shop()).preparation;
 
     assert_eq!(preparation.kept_services, ["db"]);
     let [worker] = &preparation.services[..] else { panic!("{preparation:?}") };
     assert!(worker.spec.as_ref().unwrap().is_stopped());
     assert_eq!(worker.depends_on["db"], i32::from(DependencyCondition::Unconditional));
+}
+
+#[test]
+fn later_plan_keeps_the_services_that_ran_at_the_first() {
+    let mut request = request_for(&["db"]);
+    request.create = Some(CreateVerb::default());
+    request.tasks = prepare(request.clone(), &shop()).preparation.tasks;
+
+    let mut without_tasks = shop();
+    without_tasks.tasks.clear();
+
+    assert_eq!(prepare(request, &without_tasks).preparation.kept_services, ["db"]);
 }
 
 #[test]
@@ -67,7 +79,7 @@ fn typed_service_is_left_out_while_a_manager_would_drop_it() {
 
     let mut project = shop();
     let is_kept = |project: &_| {
-        let preparation = prepare(request.clone(), project);
+        let preparation = prepare(request.clone(), project).preparation;
         preparation.services[0].spec.as_ref().unwrap().compose.is_some()
     };
     assert!(is_kept(&project));
@@ -86,7 +98,7 @@ fn bind_mount_without_facts_about_its_source_is_refused() {
     let mut request = request_for(&["web"]);
     add_read_only_mount(&mut request, "/srv/shop/site");
 
-    let preparation = prepare(request, &shop());
+    let preparation = prepare(request, &shop()).preparation;
 
     assert_eq!(preparation.refusal.unwrap().service, "web");
 }
@@ -101,7 +113,10 @@ fn nodes_are_asked_only_for_paths_outside_of_the_project() {
     let relative = MountSource { written_path: Some("../shared".into()), ..Default::default() };
     request.checkout.as_mut().unwrap().sources.insert("/srv/shared".into(), relative);
 
-    assert_eq!(Vec::from_iter(NodeQuestions::of(&request).paths), ["/opt/certificates"]);
+    assert_eq!(
+        Vec::from_iter(NodeQuestions::of(&request, &Default::default()).paths),
+        ["/opt/certificates"]
+    );
 }
 
 #[test]
@@ -130,7 +145,7 @@ fn mount_of_a_folder_that_another_project_has_moved_is_called_outdated() {
             ..Default::default()
         });
 
-        let findings = prepare(request.clone(), &project).findings;
+        let findings = prepare(request.clone(), &project).preparation.findings;
         findings.iter().any(|finding| finding.message.contains("../blog/data is outdated"))
     };
     assert!(is_warned_after_move_from("n1"));

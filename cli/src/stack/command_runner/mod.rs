@@ -10,8 +10,9 @@ use std::time::Duration;
 use protocol::{
     id::Id,
     swarm::{
-        CommandRequest, GetCommandRequest, GetStackResponse, ProjectCommand, command_request::Verb,
-        project_command::State, projects_client::ProjectsClient,
+        CommandRequest, GetCommandRequest, GetStackResponse, ProjectCommand,
+        change_request::Change, command_request::Verb, project_command::State,
+        projects_client::ProjectsClient,
     },
 };
 use rand::rngs::OsRng;
@@ -48,28 +49,33 @@ fn leader(client: &Client) -> ProjectsClient<Channel> {
     ProjectsClient::new(client.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 
+fn as_change(request: &CommandRequest) -> Change {
+    Change::Command(Box::new(request.clone()))
+}
+
 /// Returns what a request would do now.
 pub(super) async fn plan(
     client: &mut Client,
     request: &CommandRequest,
 ) -> Result<ProjectCommand, Error> {
-    match leader(client).plan(request.clone()).await {
-        Ok(planned) => Ok(planned.into_inner()),
+    let answer = Box::pin(client.plan_change(as_change(request))).await;
+    match answer {
+        Ok(answer) => Ok(answer.command.unwrap_or_default()),
         Err(status) => Err(explain_refusal(client, status.into()).await),
     }
 }
 
-/// Names the reason and the way out if the leader does not execute commands, or not this one.
+/// Names the way out if Docker is the reason why the leader executes no commands.
 async fn explain_refusal(client: &mut Client, error: Error) -> Error {
     if !error.has_code(Code::Unimplemented) {
         return error;
     }
 
     let nodes = client.all_nodes().await.unwrap_or_default();
-    Error::Failed(match nodes.iter().find(|node| node.is_docker_manager()) {
-        Some(manager) => node::refusal_beside_docker(node::name(manager)),
-        None => format!("nothing was changed, because {error}: upgrade swarmd on the managers"),
-    })
+    match nodes.iter().find(|node| node.is_docker_manager()) {
+        Some(manager) => Error::Failed(node::refusal_beside_docker(node::name(manager))),
+        None => error,
+    }
 }
 
 /// Does what a request asks for. Returns the completed command, or all its errors.
@@ -107,9 +113,10 @@ async fn run_part(
     request: &CommandRequest,
     progress: &CommandProgress,
 ) -> Result<ProjectCommand, Error> {
-    let submit = async |client: &mut Client| Ok(leader(client).submit(request.clone()).await?);
+    let submit =
+        async |client: &mut Client| Ok(Box::pin(client.submit_change(as_change(request))).await?);
     let stored = match client.until_answered(submit).await {
-        Ok(stored) => stored.into_inner(),
+        Ok(answer) => answer.command.unwrap_or_default(),
         Err(error) => return Err(explain_refusal(client, error).await),
     };
 

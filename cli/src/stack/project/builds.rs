@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, path::Path};
 
 use compose::{Build, Declared, Stack};
-use project_plan::mounts::can_start;
 use protocol::{
     finding::{Finding, FindingCode},
+    fitness::Fitness,
     swarm::StoredImage,
     wire::{Platform, Service, ServiceSpec},
 };
@@ -140,7 +140,8 @@ impl<'p> ProjectImages<'p> {
 
     /// Returns the platform of the oldest node that can run a service.
     pub(super) fn platform(&self, spec: &ServiceSpec) -> Platform {
-        let mut suitable = self.pusher.nodes.iter().filter(|node| can_start(node, spec));
+        let mut suitable =
+            self.pusher.nodes.iter().filter(|node| node.fitness_for(spec) >= Fitness::StartsLater);
         suitable.find_map(platform_of).unwrap_or(self.pusher.platform.clone())
     }
 

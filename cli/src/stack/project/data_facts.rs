@@ -1,14 +1,14 @@
 //! Collects what this machine, the files and the flags say about the data of a project.
 
-use std::{collections::BTreeMap, env, fs, path::Path, time::SystemTime};
+use std::{
+    collections::BTreeMap,
+    env, fs,
+    path::{Path, PathBuf},
+};
 
 use compose::{Stack, is_empty_folder};
-use project_plan::mounts::moves::{
-    LocalDisk, PathChanges, expects_data_in, folder_of, record_folder,
-};
 use protocol::{
-    finding::Finding,
-    swarm::{DataFacts, FolderState, ProjectData, ProjectOrigin, StackPlaces},
+    swarm::{DataFacts, FoundPath, MountPlace, ProjectData, ProjectOrigin},
     wire::Task,
 };
 use swarm_client::{Client, Error, object::task::is_running};
@@ -16,76 +16,60 @@ use swarm_client::{Client, Error, object::task::is_running};
 use super::{copied_folder, origin};
 use crate::stack::options::DeployOptions;
 
-struct ThisDisk;
-
-impl LocalDisk for ThisDisk {
-    fn lacks_files(&self, path: &Path) -> bool {
-        is_empty_folder(path) || path.try_exists().is_ok_and(|exists| !exists)
-    }
-
-    fn is_same(&self, one: &Path, other: &Path) -> bool {
-        match (one.canonicalize(), other.canonicalize()) {
-            (Ok(one), Ok(other)) => one == other,
-            (Err(_), _) | (_, Err(_)) => false,
-        }
-    }
-}
-
-/// A project folder, and what has happened to the paths that the cluster mounts from this machine.
+/// A project folder, and the paths that the cluster mounts from this machine.
 pub(super) struct LocalData {
-    origin: ProjectOrigin,
+    pub(super) origin: ProjectOrigin,
     /// `None` unless this machine is known to be a node.
-    node_id: Option<String>,
-    changes: PathChanges,
-    /// The paths on which tasks may start without their data.
-    lost_paths: Vec<String>,
-    /// The recorded folders of this machine that have no entry.
-    empty_paths: Vec<String>,
+    pub(super) node_id: Option<String>,
+    /// The recorded places on that node, by their keys.
+    places: BTreeMap<String, MountPlace>,
 }
 
 impl LocalData {
-    /// Looks at the disk, and lets the recorded `places` follow a moved project folder.
-    pub(super) fn examine(
+    pub(super) fn new(
         client: &Client,
         folder: &Path,
-        places: &mut StackPlaces,
+        recorded: &BTreeMap<String, MountPlace>,
         options: &DeployOptions,
     ) -> Self {
-        let origin = origin::of_folder(folder);
         let node_id = options.mounts.local_node(client).map(str::to_owned);
+        let mut places = recorded.clone();
+        places.retain(|_, place| Some(&place.node_id) == node_id.as_ref());
 
-        // A path that this user may not look at counts as present.
-        let exists = |path: &Path| path.try_exists().unwrap_or(true);
-        let changes =
-            node_id.as_ref().map(|node| PathChanges::follow(places, node, &origin, exists));
+        Self { origin: origin::of_folder(folder), node_id, places }
+    }
 
-        let is_empty = |path: &String| fs::read_dir(path).is_ok_and(|mut all| all.next().is_none());
-        let local = places.paths.values().filter(|place| Some(&place.node_id) == node_id.as_ref());
-        let empty_paths = local.map(|place| place.path.clone()).filter(is_empty).collect();
+    /// Looks at each recorded path, and at the path that it has if its project folder has moved here.
+    pub(super) fn found_paths(&self) -> BTreeMap<String, FoundPath> {
+        let mut found = BTreeMap::new();
 
-        Self {
-            origin,
-            node_id,
-            changes: changes.unwrap_or_default(),
-            lost_paths: Vec::new(),
-            empty_paths,
+        for (key, place) in &self.places {
+            found.insert(place.path.clone(), look_at(Path::new(&place.path)));
+
+            if let Some(inner) = key.strip_prefix("./") {
+                // Collecting the components drops a trailing slash.
+                let here = PathBuf::from_iter(&Path::new(&self.origin.folder).join(inner));
+                found.insert(here.display().to_string(), look_at(&here));
+            }
         }
+        found
     }
 
     /// Fails in a copy of the folder of a stopped project, because the user may mean either of the two.
-    pub(super) fn check_not_copied(
-        &self,
-        places: &StackPlaces,
-        tasks: &[Task],
-    ) -> Result<(), Error> {
+    pub(super) fn check_not_copied(&self, tasks: &[Task]) -> Result<(), Error> {
         if tasks.iter().any(is_running) {
             return Ok(());
         }
 
-        let local_places =
-            places.paths.iter().filter(|(_, place)| Some(&place.node_id) == self.node_id.as_ref());
-        for (key, place) in local_places {
-            let Some(used_folder) = folder_of(key, place) else { continue };
+        for (key, place) in &self.places {
+            let Some(used_folder) = place.project_folder(key) else { continue };
+
+            // This is the used folder itself, even if it has moved.
+            let identity = &self.origin.folder_identity;
+            if !identity.is_empty() && place.folder_identity == *identity {
+                continue;
+            }
+
             let here = Path::new(&self.origin.folder).join(key);
 
             // Both folders may have a link to the same data.
@@ -100,35 +84,6 @@ impl LocalData {
                 )));
             }
         }
-        Ok(())
-    }
-
-    /// Checks the planned mounts of a stack with the `states` that the nodes have reported, and completes their `places`.
-    pub(super) fn check(
-        &mut self,
-        stack: &mut Stack,
-        places: &mut StackPlaces,
-        states: &BTreeMap<String, FolderState>,
-        findings: &mut Vec<Finding>,
-    ) -> Result<(), Error> {
-        let local_folder = self.node_id.as_ref().map(|_| self.origin.folder.as_str());
-        self.changes.follow_reports(states, places, &ThisDisk);
-        self.changes.refuse_paths_of_other_checkouts(&stack.name, places, local_folder);
-
-        let planned = Vec::from_iter(stack.services.iter().map(|service| &service.spec));
-        let is_mounted = |path: &str| planned.iter().any(|spec| expects_data_in(spec, path));
-        self.changes.check(is_mounted).map_err(Error::Failed)?;
-        self.changes.check_moves(&planned).map_err(Error::Failed)?;
-        self.changes.take_back_unused_moves(places, &planned);
-
-        let specs = stack.services.iter_mut().map(|service| &mut service.spec).collect();
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-        self.lost_paths = self.changes.permit_fresh_starts(specs, now);
-
-        if let Some(node_id) = &self.node_id {
-            record_folder(places, node_id, &self.origin);
-        }
-        findings.append(&mut self.changes.findings);
         Ok(())
     }
 
@@ -158,13 +113,22 @@ impl LocalData {
             leaving_services: options.acceptance.service_names(project),
             resets_mounts: options.mounts.reset_mounts,
             service_files: stack.services.iter().map(file_of).collect(),
-            images: Default::default(),
-            moved_folders: self.changes.moved_folders,
-            replaced_paths: self.lost_paths,
-            empty_paths: self.empty_paths,
             keeps_origin: options.is_for_run,
             is_named_by_caller: is_named,
             external_volumes: stack.external_volumes.keys().cloned().collect(),
+            ..Default::default()
         }
+    }
+}
+
+fn look_at(path: &Path) -> FoundPath {
+    // A path that this user may not look at counts as present.
+    let is_missing = path.try_exists().is_ok_and(|exists| !exists);
+
+    FoundPath {
+        is_missing,
+        lacks_files: is_missing || is_empty_folder(path),
+        has_no_entry: fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none()),
+        resolved_path: path.canonicalize().unwrap_or_default().display().to_string(),
     }
 }

@@ -1,12 +1,11 @@
 //! Collects what the leader needs for its plan, and what only this machine and the flags can tell.
 
-use std::{collections::BTreeMap, env};
+use std::{collections::BTreeMap, env, path::PathBuf};
 
 use compose::Stack;
-use project_plan::mounts::MountPlan;
 use protocol::{
     finding::Finding,
-    swarm::{ProjectFacts, ReplaceCause, ServiceFacts},
+    swarm::{Preparation, ProjectFacts, ReplaceCause, ServiceFacts},
     wire::{Service, ServiceSpec, Task},
 };
 use swarm_client::{
@@ -44,7 +43,7 @@ pub(super) struct FactSources<'s> {
     pub(super) stack: &'s Stack,
     pub(super) running: &'s [Service],
     pub(super) options: &'s DeployOptions,
-    pub(super) mounts: &'s MountPlan,
+    pub(super) mounts: &'s Preparation,
     pub(super) sent_folders: &'s SentFolders,
     pub(super) image_volumes: &'s ImageVolumes,
     /// The DNS names in the files of each service.
@@ -75,7 +74,7 @@ impl FactSources<'_> {
             if let Some(deployed) = deployed {
                 facts.set_requested(self.requested_cause(&wanted.spec, deployed, &tasks, findings));
             }
-            if self.mounts.followed_sources.contains_key(name) {
+            if self.local_sources(name).is_some() {
                 facts.files = mounted_files::read(&wanted.spec, self.stack);
             }
             if self.options.renewed.contains(name) {
@@ -94,6 +93,12 @@ impl FactSources<'_> {
         })
     }
 
+    /// Returns the read-only sources of a service, if it mounts its sources from this machine.
+    fn local_sources(&self, service: &str) -> Option<Vec<PathBuf>> {
+        let direct = self.mounts.direct_mounts.iter().find(|direct| direct.service == service)?;
+        Some(direct.read_only_sources.iter().map(PathBuf::from).collect())
+    }
+
     /// Returns the reason for new tasks that a flag or the files of this machine give.
     fn requested_cause(
         &self,
@@ -103,7 +108,7 @@ impl FactSources<'_> {
         findings: &mut Vec<Finding>,
     ) -> ReplaceCause {
         let name = service::name(deployed);
-        let local_sources = self.mounts.followed_sources.get(name);
+        let local_sources = self.local_sources(name);
         let has_replaced_folder =
             local_sources.is_some() && follows_replaced_folders(deployed, tasks, findings);
 
@@ -118,7 +123,7 @@ impl FactSources<'_> {
         } else if has_replaced_folder || awaits_folder {
             ReplaceCause::ReplacedFolder
         } else if local_sources
-            .is_some_and(|sources| mounts_earlier_release(deployed, tasks, sources))
+            .is_some_and(|sources| mounts_earlier_release(deployed, tasks, &sources))
         {
             ReplaceCause::ChangedLink
         } else {

@@ -23,10 +23,9 @@ mod sent_folders;
 mod stale_mounts;
 
 use compose::Stack;
-use project_plan::mounts::moves::record_checked_places;
 use protocol::{
     finding::Finding,
-    swarm::{DataFacts, GetStackResponse, ProjectFacts, StackPlaces},
+    swarm::{DataFacts, GetStackResponse, PrepareRequest, ProjectFacts},
     wire::Service,
 };
 use rollout::plan::keep_one_writer;
@@ -41,8 +40,7 @@ pub(super) use self::{
     pulled::PulledServices,
 };
 use self::{
-    data_facts::LocalData, facts::FactSources, named_images::Deployed, preparation::PlannedMounts,
-    sent_folders::SentFolders,
+    data_facts::LocalData, facts::FactSources, named_images::Deployed, sent_folders::SentFolders,
 };
 use super::{
     objects,
@@ -54,8 +52,8 @@ use crate::{accept, image::push::Pusher};
 /// What remains to be done for a project with and after its rollout.
 #[derive(Default)]
 pub(super) struct PreparedProject {
-    /// The places to store, if they change.
-    pub(super) places: Option<StackPlaces>,
+    /// The project as written, with the answers to its first plan. `None` for a plain stack.
+    pub(super) request: Option<Box<PrepareRequest>>,
     pub(super) image_volumes: ImageVolumes,
     pub(super) sent_folders: SentFolders,
     pub(super) facts: ProjectFacts,
@@ -100,23 +98,19 @@ pub(super) async fn prepare(
     let tasks = objects::tasks(client, running).await?;
     let deployed = Deployed { services: running, tasks: &tasks };
 
-    let stored_places = stored.places.clone().unwrap_or_default();
-    let mut places = stored_places.clone();
-    let mut local = LocalData::examine(client, &folder, &mut places, options);
+    let local = LocalData::new(client, &folder, &stored.places, options);
     if !options.mounts.reset_mounts {
-        local.check_not_copied(&places, &tasks)?;
+        local.check_not_copied(&tasks)?;
     }
 
     let names_in_files = peer_names::find(stack);
-    let PlannedMounts { mut plan, folder_states } =
-        preparation::apply(client, stack, places, options, findings).await?;
-    record_checked_places(&mut plan.places, &stored_places, &folder_states);
+    let mut request = preparation::request(stack, &local, stored, options);
+    let plan = Box::pin(preparation::apply(client, stack, &mut request, findings)).await?;
     external_volumes::check(client, stack, findings).await?;
     sent::add_secrets(stack, &plan, findings)?;
-    local.check(stack, &mut plan.places, &folder_states, findings)?;
 
     let mut sent_folders = SentFolders::new(&plan, options)?;
-    if !stack.builds.is_empty() || !plan.fills.is_empty() {
+    if !stack.builds.is_empty() || !plan.folders.is_empty() {
         rights::check_before_push(client, stack, running).await?;
     }
 
@@ -153,8 +147,7 @@ pub(super) async fn prepare(
     let data = local.into_facts(stack, stored.data.as_deref(), options);
     facts.data = Some(Box::new(DataFacts { images: image_volumes.known_paths(stack), ..data }));
 
-    let places = Some(plan.places).filter(|places| *places != stored_places);
-    Ok(PreparedProject { places, image_volumes, sent_folders, facts })
+    Ok(PreparedProject { request: Some(request), image_volumes, sent_folders, facts })
 }
 
 async fn prepare_plain_stack(

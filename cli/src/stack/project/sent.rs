@@ -6,10 +6,10 @@ use std::{
 };
 
 use compose::{Declared, NAMESPACE_LABEL, Stack, StackService};
-use project_plan::mounts::{MountPlan, SentFile};
 use protocol::{
     container_option::{Instruction, volume_name},
     finding::{Finding, FindingCode},
+    swarm::{FileUpload, Preparation},
     wire::{Annotations, FileTarget, SecretReference, SecretSpec, secret_reference::Target},
 };
 use swarm_client::Error;
@@ -19,19 +19,19 @@ use super::pack::{self, SecretFile};
 /// Adds a secret for each sent file to a stack. Services that mount the same file share its secret.
 pub(super) fn add_secrets(
     stack: &mut Stack,
-    plan: &MountPlan,
+    plan: &Preparation,
     findings: &mut Vec<Finding>,
 ) -> Result<(), Error> {
     let mut secrets = BTreeMap::new();
-    for sent in &plan.sent_files {
+    for sent in &plan.files {
         let covered = covered_folders(stack, plan, sent);
         let name = secret_name(sent, &covered);
 
         let service = stack.services.iter_mut().find(|service| service.spec.name() == sent.service);
         let StackService { spec, place, .. } = service.expect("the plan has got only these");
 
-        let packed =
-            pack::secret(&sent.source, &covered).map_err(|error| place.diagnostic(error))?;
+        let packed = pack::secret(Path::new(&sent.source), &covered)
+            .map_err(|error| place.diagnostic(error))?;
         let SecretFile { data, is_packed, file, private_path } = packed;
 
         let container = spec.container_mut().expect("every service of a stack has one");
@@ -62,7 +62,7 @@ pub(super) fn add_secrets(
 }
 
 /// Returns the written folders inside a sent one over which its service mounts their live data.
-fn covered_folders(stack: &Stack, plan: &MountPlan, sent: &SentFile) -> Vec<PathBuf> {
+fn covered_folders(stack: &Stack, plan: &Preparation, sent: &FileUpload) -> Vec<PathBuf> {
     let project = stack.project_folder.clone().unwrap_or_default();
     let service = stack.services.iter().find(|service| service.spec.name() == sent.service);
     let mounts = service
@@ -71,11 +71,10 @@ fn covered_folders(stack: &Stack, plan: &MountPlan, sent: &SentFile) -> Vec<Path
         .flat_map(|container| &container.mounts);
 
     let is_written = |inner: &&Path| {
-        let source = sent.source.join(inner);
-        let is_volume = plan.fills.values().any(|folder| folder.source == source);
+        let source = Path::new(&sent.source).join(inner);
+        let is_volume = plan.folders.iter().any(|folder| Path::new(&folder.source) == source);
         is_volume
-            || (!source.is_file()
-                && plan.places.paths.keys().any(|key| project.join(key) == source))
+            || (!source.is_file() && plan.placed_keys.iter().any(|key| project.join(key) == source))
     };
 
     let inner = mounts
@@ -85,7 +84,7 @@ fn covered_folders(stack: &Stack, plan: &MountPlan, sent: &SentFile) -> Vec<Path
 }
 
 /// Returns the name of a secret. Another service may need the same folder with the content of the `covered` ones.
-fn secret_name(sent: &SentFile, covered: &[PathBuf]) -> String {
+fn secret_name(sent: &FileUpload, covered: &[PathBuf]) -> String {
     if covered.is_empty() {
         return sent.secret.clone();
     }

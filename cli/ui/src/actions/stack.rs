@@ -5,7 +5,7 @@ use protocol::{
     harm,
     swarm::{
         DeploymentPlan, GetStackRequest, RollbackStackRequest, ServiceDifference,
-        rollout_step::Action,
+        change_request::Change, rollout_step::Action,
     },
 };
 use swarm_client::Error;
@@ -40,7 +40,6 @@ async fn prepare(visit: &Visit) -> Result<PreparedRollback, Error> {
         revision,
         ticket: found.ticket,
         options: Some(Default::default()),
-        dry_run: false,
         leaving_services: Vec::new(),
         accepted: visit.query.accepted(),
     };
@@ -77,8 +76,8 @@ pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
 async fn dry_run(visit: &Visit, request: RollbackStackRequest) -> Result<DeploymentPlan, Error> {
     // The page shows the harms, and asks.
     let accepted = harm::names(harm::CODES);
-    let dry_run = RollbackStackRequest { dry_run: true, accepted, ..request };
-    let response = visit.client()?.stacks.rollback(dry_run).await?.into_inner();
+    let dry_run = Change::Rollback(RollbackStackRequest { accepted, ..request });
+    let response = visit.client()?.plan_change(dry_run).await?;
 
     let mut steps = response.stack.unwrap_or_default().steps;
     steps.retain(|step| !matches!(step.action(), Action::Keep | Action::Leave));
@@ -110,6 +109,6 @@ pub(crate) async fn apply(visit: Visit) -> Result<String, Error> {
         ));
     }
 
-    visit.client()?.stacks.rollback(rollback.request).await?;
+    visit.client()?.submit_change(Change::Rollback(rollback.request)).await?;
     Ok(path("stacks", &visit.name))
 }

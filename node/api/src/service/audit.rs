@@ -11,7 +11,10 @@ use protocol::{
     objects::Kind,
     operator::{Operator, OperatorRole},
     rpc::{self, Rpc},
-    swarm::{ExecInput, RemoveLocalVolumeRequest, SetNotificationsRequest, exec_input::Input},
+    swarm::{
+        ChangeRequest, ExecInput, RemoveLocalVolumeRequest, SetNotificationsRequest,
+        change_request::Change, exec_input::Input,
+    },
     wire::{
         Annotations, ClusterSpec, CreateResourceRequest, RemoveNetworkRequest, Resource,
         UpdateClusterRequest,
@@ -38,6 +41,8 @@ enum TargetField {
     Spec,
     /// The first field is a name.
     Name,
+    /// The request is a deployment, a rollback or a command.
+    Change,
     Cluster,
     Resource,
     Network,
@@ -89,10 +94,8 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         | "VolumeData/ImportVolume" => LocalVolume,
         "Exec/Run" => Exec,
         "Problems/SetNotifications" => Notifications,
-        "Plans/Deploy"
-        | "Projects/Submit"
-        | "Stacks/Rollback"
-        | "Stacks/Forget"
+        "Changes/Submit" => TargetField::Change,
+        "Stacks/Forget"
         | "HttpRoutes/RenewHost"
         | "FolderMerges/PreviewMerge"
         | "SentFolders/CompareFolder"
@@ -183,6 +186,19 @@ struct FirstSpec {
     spec: Option<FirstAnnotations>,
 }
 
+/// Returns the stack or project of a change, with the kind of the change.
+fn changed_stack(change: Change) -> Option<AuditTarget> {
+    let (name, kind) = match change {
+        Change::Deployment(deployment) => match deployment.project {
+            Some(project) => (project.project, "deployment"),
+            None => (deployment.finished?.name, "deployment"),
+        },
+        Change::Rollback(rollback) => (rollback.name, "rollback"),
+        Change::Command(command) => (command.project, "command"),
+    };
+    Some(AuditTarget { name, detail: kind.to_owned(), ..AuditTarget::default() })
+}
+
 fn target(field: TargetField, message: &[u8], view: &View) -> Option<AuditTarget> {
     let named = |name| AuditTarget { name, ..AuditTarget::default() };
     let stored = |kind, id: String| {
@@ -197,6 +213,7 @@ fn target(field: TargetField, message: &[u8], view: &View) -> Option<AuditTarget
             named(FirstAnnotations::decode(message).ok()?.annotations?.name)
         }
         TargetField::Name => named(FirstText::decode(message).ok()?.text),
+        TargetField::Change => changed_stack(ChangeRequest::decode(message).ok()?.change?)?,
         TargetField::Spec => named(FirstSpec::decode(message).ok()?.spec?.annotations?.name),
         TargetField::Cluster => {
             let request = UpdateClusterRequest::decode(message).ok()?;

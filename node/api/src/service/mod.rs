@@ -9,6 +9,8 @@ mod attachments;
 mod audit;
 mod backup;
 mod ca;
+mod change_request;
+mod changes;
 mod conditions;
 mod control;
 mod demotion;
@@ -65,9 +67,9 @@ use node_transport::{
 };
 use protocol::{
     swarm::{
-        advisor_server::AdvisorServer, conditions_server::ConditionsServer,
-        diagnostics_server::DiagnosticsServer, doubt_server::DoubtServer,
-        exec_broker_server::ExecBrokerServer, exec_server::ExecServer,
+        advisor_server::AdvisorServer, changes_server::ChangesServer,
+        conditions_server::ConditionsServer, diagnostics_server::DiagnosticsServer,
+        doubt_server::DoubtServer, exec_broker_server::ExecBrokerServer, exec_server::ExecServer,
         extensions_server::ExtensionsServer, folder_merges_server::FolderMergesServer,
         ingress_server::IngressServer, local_volumes_server::LocalVolumesServer,
         networks_server::NetworksServer, permissions_server::PermissionsServer,
@@ -241,7 +243,8 @@ impl Services {
             FolderMergesServer::new(folder_merges::MergePreviews::new(volumes.clone()));
         let sent_folders = SentFoldersServer::new(volumes.clone());
         let volume_moves = VolumeMovesServer::new(volumes.clone());
-        let projects = ProjectsServer::new(project_plan::ProjectCalls::new(volumes.clone()));
+        let changes = ChangesServer::new(changes::ChangeCalls::new(volumes.clone()));
+        let projects = ProjectsServer::new(projects::ProjectCalls::new(volumes.clone()));
         let volumes = LocalVolumesServer::new(volumes);
         let viewer = ViewerServer::new(ViewerService {
             control: self.control.clone(),
@@ -255,6 +258,7 @@ impl Services {
             .add_service(limited!(updates))
             .add_service(limited!(PermissionsServer::new(permissions)))
             .add_service(limited!(stacks).max_encoding_message_size(ANSWER_BYTES_MAX))
+            .add_service(limited!(changes).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(plans).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(projects).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(conditions).max_encoding_message_size(ANSWER_BYTES_MAX))

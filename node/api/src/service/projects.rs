@@ -1,26 +1,22 @@
-//! `swarm.v1.Projects`: plans and stores the commands of Compose projects, and says which volumes they protect.
+//! `swarm.v1.Projects`: returns the stored commands of Compose projects, says which volumes they protect, and asks the nodes about
+//! their images and tasks.
 
 use actors_manager::{
-    control::Error,
-    project_commands::logic::submit::{PlannedCommand, find, needs_volumes},
-    stacks::logic::{data_record::protecting_projects, rights::author},
+    control::Error, project_commands::logic::submit::find,
+    stacks::logic::data_record::protecting_projects,
 };
-use actors_state::api::Caller;
 use protocol::{
     remedy,
     swarm::{
-        CommandRequest, FindImagesRequest, FindImagesResponse, FindProtectedVolumesRequest,
-        FindProtectedVolumesResponse, GetCommandRequest, ImagePull, ListLocalVolumesRequest,
-        ListLocalVolumesResponse, LocateImageRequest, LocateImageResponse, PlacedTasks,
-        Preparation, PrepareRequest, ProjectCommand, PullImageRequest, projects_server::Projects,
+        FindImagesRequest, FindImagesResponse, FindProtectedVolumesRequest,
+        FindProtectedVolumesResponse, GetCommandRequest, ImagePull, LocateImageRequest,
+        LocateImageResponse, PlacedTasks, ProjectCommand, PullImageRequest,
+        projects_server::Projects,
     },
 };
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 
-use super::{
-    access::caller, advisor::run_blocking, control::checked, local_volumes::LocalVolumeService,
-    preparation, stack_turns::StackTurns, streams::ResponseStream,
-};
+use super::{advisor::run_blocking, control::checked, local_volumes::LocalVolumeService};
 
 /// How many images and tasks one request can ask the nodes about.
 const IMAGES_MAX: usize = 256;
@@ -32,41 +28,11 @@ const CREDENTIAL_BYTES_MAX: usize = 64 * 1024;
 /// Serves the calls about the commands of projects on one listener.
 pub(super) struct ProjectCalls {
     volumes: LocalVolumeService,
-    turns: StackTurns,
 }
 
 impl ProjectCalls {
     pub(super) fn new(volumes: LocalVolumeService) -> Self {
-        Self { volumes, turns: StackTurns::default() }
-    }
-
-    async fn plan_command(
-        &self,
-        caller: Caller,
-        request: CommandRequest,
-    ) -> Result<PlannedCommand, Status> {
-        let turn = self.turns.take(&caller).await?;
-        let volumes = self.volumes_for(&request).await?;
-        let view = self.volumes.control.read().await?;
-
-        let planned = run_blocking(move || {
-            let _turn = turn;
-            PlannedCommand::new(&view, &request, author(&view, &caller)?, volumes)
-        });
-        Ok(planned.await?.into_inner())
-    }
-
-    /// Asks all nodes for their volumes, if the request deletes any.
-    async fn volumes_for(
-        &self,
-        request: &CommandRequest,
-    ) -> Result<ListLocalVolumesResponse, Status> {
-        if !needs_volumes(request) {
-            return Ok(ListLocalVolumesResponse::default());
-        }
-
-        let listed = self.volumes.calls().await?.list(ListLocalVolumesRequest::default()).await;
-        listed.map_err(|error| Status::unavailable(error.to_string()))
+        Self { volumes }
     }
 }
 
@@ -77,7 +43,7 @@ fn check_count(count: usize, limit: usize, noun: &str) -> Result<(), Status> {
     Ok(())
 }
 
-fn unknown_command(project: &str) -> Error {
+pub(super) fn unknown_command(project: &str) -> Error {
     Error::NotFound(format!(
         "the leader no longer knows the command: {} shows its outcome",
         remedy::project_tasks(project)
@@ -86,40 +52,6 @@ fn unknown_command(project: &str) -> Error {
 
 #[tonic::async_trait]
 impl Projects for ProjectCalls {
-    type PrepareStream = ResponseStream<Preparation>;
-
-    async fn plan(
-        &self,
-        request: Request<CommandRequest>,
-    ) -> Result<Response<ProjectCommand>, Status> {
-        let caller = caller(&request)?;
-        let planned = self.plan_command(caller, request.into_inner()).await?;
-
-        Ok(Response::new(planned.command))
-    }
-
-    async fn submit(
-        &self,
-        request: Request<CommandRequest>,
-    ) -> Result<Response<ProjectCommand>, Status> {
-        let caller = caller(&request)?;
-        let request = request.into_inner();
-        let control = &self.volumes.control;
-
-        if let Some(stored) = find(&control.read().await?, &request.project, &request.id) {
-            return Ok(Response::new(stored));
-        }
-
-        let planned = self.plan_command(caller, request.clone()).await?;
-        checked(planned.check_confirmed(&request))?;
-
-        let now = control.now();
-        let view = control.write(move |tx| planned.commit(tx, now)).await?;
-
-        let stored = find(&view, &request.project, &request.id);
-        checked(stored.ok_or_else(|| unknown_command(&request.project))).map(Response::new)
-    }
-
     async fn get_command(
         &self,
         request: Request<GetCommandRequest>,
@@ -128,18 +60,6 @@ impl Projects for ProjectCalls {
         let stored = find(&self.volumes.control.read().await?, &project, &id);
 
         checked(stored.ok_or_else(|| unknown_command(&project))).map(Response::new)
-    }
-
-    async fn prepare(
-        &self,
-        request: Request<Streaming<PrepareRequest>>,
-    ) -> Result<Response<Self::PrepareStream>, Status> {
-        let caller = caller(&request)?;
-        let turn = self.turns.take(&caller).await?;
-
-        let answers =
-            preparation::answer(&self.volumes, caller, request.into_inner(), turn).await?;
-        Ok(Response::new(answers))
     }
 
     async fn find_images(

@@ -1,4 +1,4 @@
-//! Answers `Projects/Prepare`, which plans the mounts of a deployment.
+//! Limits the deployment of a project, and plans its mounts on a view.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,14 +6,15 @@ use std::{
 };
 
 use actors_state::store::View;
-pub use project_plan::deployment::NodeQuestions;
+pub use project_plan::deployment::{NodeQuestions, PreparedDeployment};
 use protocol::{
-    finding::Finding,
+    id::Id,
     local_volume::is_name,
     objects::Kind,
-    swarm::{FolderState, MissingPaths, MountPlace, NetworkNodes, Preparation, PrepareRequest},
+    swarm::{NetworkNodes, PrepareRequest},
     wire::Mount,
 };
+use rand::RngCore;
 use rollout::SERVICES_MAX;
 
 use super::snapshot;
@@ -26,27 +27,12 @@ const EXTERNAL_NETWORKS_MAX: usize = 1000;
 /// The longest name that a network of the cluster can have.
 const NETWORK_NAME_BYTES_MAX: usize = 63;
 
-/// What the nodes have answered to [`NodeQuestions`].
-#[derive(Default)]
-pub struct NodeAnswers {
-    pub missing_paths: MissingPaths,
-    pub absent_volumes: BTreeSet<String>,
-    pub unused_volumes: BTreeMap<String, Option<MountPlace>>,
-    pub folder_states: BTreeMap<String, FolderState>,
-    /// The answer to [`possible_engine_networks`].
-    pub networks: BTreeMap<String, NetworkNodes>,
-    /// The IDs of the nodes that have each of [`volumes_beside_networks`].
-    pub volume_holders: BTreeMap<String, BTreeSet<String>>,
-    /// The warning if the paths could not be checked. Every node then counts as having them.
-    pub warning: Option<Finding>,
-}
-
 /// Fails if the leader cannot plan a request.
 pub fn check(request: &PrepareRequest) -> Result<(), Error> {
     check_name(&request.project)?;
 
     if request.checkout.is_none() {
-        return Ok(());
+        return Err(Error::incomplete());
     }
 
     let services = request.services.iter().chain(&request.unselected_services);
@@ -91,10 +77,6 @@ fn nested_mounts(mounts: &[&Mount]) -> usize {
 
 /// Returns the external networks of a project that the cluster lacks, or knows to be those of an engine.
 pub fn possible_engine_networks(view: &View, request: &PrepareRequest) -> Vec<String> {
-    if request.checkout.is_none() {
-        return Vec::new();
-    }
-
     let mut names = request.external_networks.clone();
     names.retain(|name| name.len() <= NETWORK_NAME_BYTES_MAX);
     names.retain(|name| view.named(Kind::Network, name).is_none() || is_of_engine(view, name));
@@ -127,23 +109,15 @@ pub fn volumes_beside_networks(
 }
 
 /// Plans a request that has passed [`check`].
-pub fn prepare(view: &View, request: PrepareRequest, answers: NodeAnswers) -> Preparation {
+pub fn prepare(
+    view: &View,
+    request: PrepareRequest,
+    random: &mut impl RngCore,
+) -> PreparedDeployment {
     let mut project = snapshot::take_for_deployment(view, &request);
-    project.missing_paths = answers.missing_paths;
-    project.absent_volumes = answers.absent_volumes;
-    project.unused_volumes = answers.unused_volumes;
-    project.volume_holders = answers.volume_holders;
+    project.id_prefix = Id::random(random).to_string();
 
-    // For any other name, the client reports that the network does not exist.
-    project.engine_networks = answers.networks;
-    project.engine_networks.retain(|name, nodes| !nodes.ids.is_empty() || is_of_engine(view, name));
-
-    let mut preparation = project_plan::deployment::prepare(request, &project);
-    preparation.findings.extend(answers.warning);
-    for (path, state) in answers.folder_states {
-        preparation.folder_states.insert(path, state.into());
-    }
-    preparation
+    project_plan::deployment::prepare(request, &project)
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ use actors_state::store::View;
 use project_plan::{DeployedProject, NamedObject};
 use protocol::{
     swarm::{
-        CommandRequest, PrepareRequest, ProjectCheckout, ProjectData, ProjectPath, Stack,
-        StackService, VolumeBinding, command_request::Verb, command_step::RemovedKind,
+        CommandRequest, PrepareRequest, ProjectCheckout, ProjectPath, Stack, StackService,
+        VolumeBinding, command_request::Verb, command_step::RemovedKind,
     },
     wire::{Annotations, Node, Service, Task},
 };
@@ -22,7 +22,7 @@ use rollout::NAMESPACE_LABEL;
 
 use crate::{
     control::logic::service::to_response,
-    stacks::logic::{content, observe},
+    stacks::logic::{content, observe, submit::stored_places},
 };
 
 /// Returns the services of a project and the nodes, which every plan needs.
@@ -44,16 +44,13 @@ fn tasks_of(view: &View, services: &[Service]) -> Vec<Task> {
     tasks
 }
 
-/// Returns the project that a deployment changes, without the answers of the nodes.
+/// Returns the project that a deployment changes.
 pub(super) fn take_for_deployment(view: &View, request: &PrepareRequest) -> DeployedProject {
     let mut project = take_services(view, &request.project);
     project.is_required_by_default = is_required_by_default(view);
-
-    // The tasks of a plain stack can be many, and decide nothing here.
-    if request.checkout.is_some() {
-        project.tasks = tasks_of(view, &project.services);
-        project.bound_nodes = bound_nodes(view, request);
-    }
+    project.places = stored_places(view, &request.project);
+    project.tasks = tasks_of(view, &project.services);
+    project.bound_nodes = bound_nodes(view, request);
 
     let is_outside = |checkout: &ProjectCheckout| {
         checkout.sources.keys().any(|source| !Path::new(source).starts_with(&checkout.folder))
@@ -93,9 +90,9 @@ fn is_current(view: &View, volume: &str, user: &str) -> bool {
 fn moved_paths_of_others(view: &View, project: &str) -> Vec<ProjectPath> {
     let mut paths = Vec::new();
 
-    for (other, _) in view.states::<ProjectData>("").filter(|(other, _)| *other != project) {
-        let record: ProjectData = view.state(other).unwrap_or_default();
-        let moved = record.relocations.into_iter().flat_map(|relocation| relocation.paths);
+    for (_, record) in view.projects().filter(|(other, _)| other != project) {
+        let relocations = record.data.unwrap_or_default().relocations;
+        let moved = relocations.into_iter().flat_map(|relocation| relocation.paths);
         paths.extend(moved.filter(|path| path.is_written));
     }
     paths
@@ -106,7 +103,7 @@ pub(super) fn take(view: &View, request: &CommandRequest) -> DeployedProject {
     let name = &request.project;
     let mut project = take_services(view, name);
 
-    project.record = view.state(name).unwrap_or_default();
+    project.record = view.project_data(name).unwrap_or_default();
     project.tasks = tasks_of(view, &project.services);
     project.record_dependencies(newest_revision(view, name));
 

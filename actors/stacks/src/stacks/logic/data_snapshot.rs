@@ -12,7 +12,7 @@ use protocol::{
     objects::{Service, Task},
     project_path::volume_of,
     swarm::{
-        DeployStackRequest, ImagePaths, ProjectData, ProjectOrigin, ServiceImages, StackPlaces,
+        DeployStackRequest, ImagePaths, ProjectData, ProjectOrigin, ProjectRecord, ServiceImages,
         VolumeBinding,
     },
     wire::ServiceSpec,
@@ -26,9 +26,9 @@ use rollout::{
 pub(super) fn take(view: &View, project: &str) -> DataSnapshot {
     let mut snapshot = DataSnapshot::default();
     project.clone_into(&mut snapshot.project);
-    add_sent_volumes(&mut snapshot, &view.state(project).unwrap_or_default());
+    add_sent_volumes(&mut snapshot, &view.project(project).unwrap_or_default());
 
-    let record: ProjectData = view.state(project).unwrap_or_default();
+    let record = view.project_data(project).unwrap_or_default();
     add_bindings(&mut snapshot, view, volumes_in(&record));
     snapshot.record = record;
 
@@ -80,12 +80,17 @@ fn written_sources(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
 }
 
 /// Adds what the volumes and the folder of a deployment have to do with other projects.
-pub(super) fn add_request(snapshot: &mut DataSnapshot, view: &View, request: &DeployStackRequest) {
+pub(super) fn add_request(
+    snapshot: &mut DataSnapshot,
+    view: &View,
+    request: &DeployStackRequest,
+    places: Option<&ProjectRecord>,
+) {
     let project = request.name.as_str();
     let specs = request.services.iter().filter_map(|service| service.spec.as_ref());
     add_bindings(snapshot, view, specs.clone().flat_map(sources));
     add_images_of_sharers(snapshot, view, specs);
-    if let Some(places) = &request.places {
+    if let Some(places) = places {
         add_sent_volumes(snapshot, places);
     }
 
@@ -101,12 +106,12 @@ pub(super) fn add_request(snapshot: &mut DataSnapshot, view: &View, request: &De
 
 /// Whether a project has neither a record nor a service.
 pub(super) fn is_new(view: &View, project: &str) -> bool {
-    view.state_version::<ProjectData>(project).is_none() && !is_deployed(view, project)
+    view.project_data(project).is_none() && !is_deployed(view, project)
 }
 
 fn add_other_projects(snapshot: &mut DataSnapshot, view: &View, origin: &ProjectOrigin) {
-    for (name, _) in view.states::<ProjectData>("") {
-        let record: ProjectData = view.state(name).unwrap_or_default();
+    for (name, _) in view.projects() {
+        let Some(record) = view.project_data(&name) else { continue };
         snapshot.foreign_volumes.extend(volumes_in(&record).map(str::to_owned));
 
         let last = record.origin.clone().unwrap_or_default();
@@ -116,12 +121,12 @@ fn add_other_projects(snapshot: &mut DataSnapshot, view: &View, origin: &Project
             !origin.remote_hash.is_empty() && last.remote_hash == origin.remote_hash;
 
         // One repository can have several projects at once, such as staging and production.
-        if has_same_folder || (has_same_remote && !is_deployed(view, name)) {
+        if has_same_folder || (has_same_remote && !is_deployed(view, &name)) {
             add_bindings(snapshot, view, volumes_in(&record));
 
             let mut earlier = EarlierProject::default();
-            name.clone_into(&mut earlier.name);
-            earlier.is_deployed = is_deployed(view, name);
+            earlier.name.clone_from(&name);
+            earlier.is_deployed = is_deployed(view, &name);
             earlier.is_of_other_clone = !has_same_folder;
             earlier.record = record;
             snapshot.predecessors.push(earlier);
@@ -174,8 +179,8 @@ fn add_image_volumes(snapshot: &mut DataSnapshot, view: &View, service: &Service
     snapshot.image_volumes.insert(service.name().to_owned(), names);
 }
 
-fn add_sent_volumes(snapshot: &mut DataSnapshot, places: &StackPlaces) {
-    for (key, _) in places.paths.iter().filter(|(_, place)| place.path.is_empty()) {
+fn add_sent_volumes(snapshot: &mut DataSnapshot, record: &ProjectRecord) {
+    for (key, _) in record.places.iter().filter(|(_, place)| place.path.is_empty()) {
         snapshot.sent_volumes.insert(volume_of(&snapshot.project, key));
     }
 }

@@ -55,6 +55,7 @@ pub fn get(view: &View, request: &GetStackRequest) -> Result<GetStackResponse, E
     if !request.with_specs {
         return Ok(GetStackResponse {
             stack: view.state(name),
+            places: view.project(name).unwrap_or_default().places,
             restrictions: view.state(name),
             data: view.project_data(name).map(Box::new),
             is_being_removed: commands::is_being_removed(view, name),

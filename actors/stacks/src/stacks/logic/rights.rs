@@ -4,8 +4,6 @@
 //! A *step* is what a rollout does to one service. The *places* of a stack record where `swarmctl up` has put each
 //! mounted path: on a node, or in a volume.
 
-use std::path::Path;
-
 use actors_security::access::logic::deployer::{DeployerLimits, check_sent_folder};
 use actors_state::{api::Caller, store::View};
 use prost::Message;
@@ -13,7 +11,7 @@ use protocol::{
     objects::Kind,
     operator::{Operator, OperatorRole, resource_name},
     swarm::{
-        MountPlace, ProjectData, ProjectFacts, RevisionAuthor, RolloutStep, Stack, StackPlaces,
+        MountPlace, ProjectData, ProjectFacts, ProjectRecord, RevisionAuthor, RolloutStep, Stack,
     },
     wire::ServiceSpec,
 };
@@ -172,28 +170,27 @@ pub fn check_takeover(view: &View, author: &RevisionAuthor, stack: &Stack) -> Re
     Ok(())
 }
 
-/// Checks the size of the places that a deployment stores, and the author's right to change them. A deployer cannot
+/// Checks the size of the places that the leader has planned, and the author's right to change them. A deployer cannot
 /// change places on nodes: an admin's next deployment would bind-mount the paths that the deployer has chosen.
 pub(crate) fn check_places(
     view: &View,
     author: &RevisionAuthor,
     stack: &str,
-    new: &StackPlaces,
+    new: &ProjectRecord,
 ) -> Result<(), Error> {
-    let stored = view.state::<StackPlaces>(stack);
+    // Earlier releases have stored places up to the limit without IDs.
+    let mut without_ids = new.clone();
+    without_ids.places.values_mut().for_each(|place| place.id.clear());
 
-    let is_too_large = new.encoded_len() > PLACES_BYTES_MAX;
-    let is_one_too_many = stored.is_none() && view.states::<StackPlaces>("").count() >= STACKS_MAX;
+    let stored = view.project(stack);
+    let is_too_large = without_ids.encoded_len() > PLACES_BYTES_MAX;
+    let is_one_too_many = stored.is_none() && view.projects().count() >= STACKS_MAX;
     if is_too_large || is_one_too_many {
         return Err(Error::invalid(format!(
             "managers remember {} KiB of mounted paths for each of {STACKS_MAX} stacks: use named \
              volumes",
             PLACES_BYTES_MAX / 1024
         )));
-    }
-
-    if new.paths.iter().any(|(key, place)| !Path::new(key).starts_with(&place.part_of)) {
-        return Err(Error::invalid("a mounted path can be a part only of a folder around it"));
     }
 
     let stored = stored.unwrap_or_default();
@@ -217,8 +214,8 @@ pub(crate) fn check_places(
 }
 
 /// Whether `new` says anything else about the paths of nodes.
-fn changes_bind_mounts(stored: &StackPlaces, new: &StackPlaces) -> bool {
-    let is_kept = |(key, place): (&String, &MountPlace)| new.paths.get(key) == Some(place);
+fn changes_bind_mounts(stored: &ProjectRecord, new: &ProjectRecord) -> bool {
+    let is_kept = |(key, place): (&String, &MountPlace)| new.places.get(key) == Some(place);
 
     let keeps_folder = new.folder.is_empty() || new.folder == stored.folder;
     let adds_none = places_on_nodes(new).count() == places_on_nodes(stored).count();
@@ -227,25 +224,24 @@ fn changes_bind_mounts(stored: &StackPlaces, new: &StackPlaces) -> bool {
 
 /// Whether `new` lacks or changes a path that a service of admins may mount. The next deployment could then replace the volume
 /// that stands for the path with a bind mount.
-fn forgets_admin_volume(view: &View, stored: &StackPlaces, new: &StackPlaces) -> bool {
-    let mut volumes = stored.paths.iter().filter(|(_, place)| place.is_volume());
-    if volumes.all(|(key, place)| new.paths.get(key) == Some(place)) {
+fn forgets_admin_volume(view: &View, stored: &ProjectRecord, new: &ProjectRecord) -> bool {
+    let mut volumes = stored.places.iter().filter(|(_, place)| place.is_volume());
+    if volumes.all(|(key, place)| new.places.get(key) == Some(place)) {
         return false;
     }
 
     let limits = DeployerLimits::new(view);
-    limits.find_admin_service(|service| stored.services.contains_key(service.name())).is_some()
+    limits.find_admin_service(|service| stored.homes.contains_key(service.name())).is_some()
 }
 
 /// Returns the name of a service of admins that the next deployment would put on another node because of `new`.
 fn moved_admin_service<'a>(
     view: &'a View,
-    stored: &'a StackPlaces,
-    new: &StackPlaces,
+    stored: &'a ProjectRecord,
+    new: &ProjectRecord,
 ) -> Option<&'a str> {
-    let node_in_new = |name: &str| new.services.get(name).map(String::as_str);
-    let is_changed =
-        |name: &str| stored.services.get(name).map(String::as_str) != node_in_new(name);
+    let node_in_new = |name: &str| new.homes.get(name).map(String::as_str);
+    let is_changed = |name: &str| stored.homes.get(name).map(String::as_str) != node_in_new(name);
 
     let running = DeployerLimits::new(view).find_admin_service(|service| {
         let present_node = service.spec.required_node().unwrap_or_default();
@@ -257,11 +253,11 @@ fn moved_admin_service<'a>(
 
     // Places outlast their services. In a stack with bind mounts, any removed service may be an admin's.
     let has_bind_mounts = places_on_nodes(stored).next().is_some();
-    let mut names = stored.services.keys().map(String::as_str);
+    let mut names = stored.homes.keys().map(String::as_str);
     names.find(|name| has_bind_mounts && is_changed(name) && view.service_named(name).is_none())
 }
 
 /// Returns the places that name a node or a path on a node.
-fn places_on_nodes(places: &StackPlaces) -> impl Iterator<Item = (&String, &MountPlace)> {
-    places.paths.iter().filter(|(_, place)| !place.is_volume())
+fn places_on_nodes(record: &ProjectRecord) -> impl Iterator<Item = (&String, &MountPlace)> {
+    record.places.iter().filter(|(_, place)| !place.is_volume())
 }

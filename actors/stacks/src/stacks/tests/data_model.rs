@@ -161,7 +161,9 @@ impl DataModel {
         request.facts =
             Some(ProjectFacts { data: Some(facts.clone().into()), ..Default::default() });
 
-        Submission::deployment(&self.rig.view, request, admin(), CLIENT, NOW, &mut self.rig.random)
+        let mut prepared = prepared_as(&request, ProjectRecord::default());
+        prepared.moved_folders.clone_from(&facts.moved_folders);
+        self.rig.plan_project(request, prepared, &admin())
     }
 
     fn up(&mut self, mut facts: DataFacts) -> TestCaseResult {

@@ -11,6 +11,7 @@ mod data_model;
 mod hand_changes;
 mod handover;
 mod new_nodes;
+mod places;
 mod protection;
 mod record_limit;
 mod reruns;
@@ -24,6 +25,7 @@ use actors_state::{
     api::Caller,
     store::{Transaction, View},
 };
+use project_plan::deployment::PreparedDeployment;
 use proptest::prelude::*;
 use prost_types::Timestamp;
 use protocol::{
@@ -31,8 +33,8 @@ use protocol::{
     operator::{self, Operator, OperatorRole},
     release::ClientProgram,
     swarm::{
-        DeployStackRequest, DeploymentTicket, RevisionAuthor, RollbackStackRequest, Stack,
-        StackPart, StackPlaces, StackRevision, StackService,
+        DeployStackRequest, DeploymentTicket, Preparation, ProjectRecord, RevisionAuthor,
+        RollbackStackRequest, Stack, StackPart, StackRevision, StackService,
     },
     wire::{self, service_spec::Mode, task_spec::Runtime},
 };
@@ -82,6 +84,12 @@ fn web_spec(image: &str) -> wire::ServiceSpec {
     }
 }
 
+/// Returns a plan of the mounts that agrees with the specs of a request.
+fn prepared_as(request: &DeployStackRequest, record: ProjectRecord) -> PreparedDeployment {
+    let preparation = Preparation { services: request.services.clone(), ..Default::default() };
+    PreparedDeployment { preparation, record, ..Default::default() }
+}
+
 /// A store on which tests make the calls and run the control loop, without actors.
 struct StackRig {
     view: View,
@@ -123,7 +131,7 @@ impl StackRig {
         }
     }
 
-    /// Tries a submission's writes on a copy of the store, as the API call `Deploy` does, and returns the first
+    /// Tries a submission's writes on a copy of the store, as `Changes/Submit` does, and returns the first
     /// refusal. With `needs_objects`, the networks and TLS secrets of the specs must exist already.
     fn check(&mut self, submission: &Submission) -> Result<(), Error> {
         let needs_objects = true;
@@ -131,7 +139,7 @@ impl StackRig {
         checked.map_err(|ServiceRefusal { error, .. }| error)
     }
 
-    /// Prepares, checks and stores a revision, as the call `Deploy` does.
+    /// Prepares, checks and stores a revision, as `Changes/Submit` does.
     fn submit(
         &mut self,
         request: DeployStackRequest,
@@ -140,6 +148,29 @@ impl StackRig {
         let Self { view, random } = self;
         let submission =
             Submission::deployment(view, request, author.clone(), CLIENT, NOW, random)?;
+        self.check(&submission)?;
+        self.write(|tx, _| submission.commit(tx))
+    }
+
+    /// Prepares the revision of a project for which the leader has planned these mounts.
+    fn plan_project(
+        &mut self,
+        request: DeployStackRequest,
+        prepared: PreparedDeployment,
+        author: &RevisionAuthor,
+    ) -> Result<Submission, Error> {
+        let Self { view, random } = self;
+        Submission::project_deployment(view, request, prepared, author.clone(), CLIENT, NOW, random)
+    }
+
+    /// Also checks and stores that revision.
+    fn submit_project(
+        &mut self,
+        request: DeployStackRequest,
+        prepared: PreparedDeployment,
+        author: &RevisionAuthor,
+    ) -> Result<(), Error> {
+        let submission = self.plan_project(request, prepared, author)?;
         self.check(&submission)?;
         self.write(|tx, _| submission.commit(tx))
     }
@@ -273,8 +304,8 @@ fn deployer_cannot_roll_back_to_a_host_process() {
 fn deployer_cannot_choose_the_paths_that_an_admin_mounts_later() {
     let deployer = RevisionAuthor { is_deployer: true, ..Default::default() };
     let check = |path_on_node: &str| {
-        let mut places = StackPlaces::default();
-        places.paths.entry("./data".into()).or_default().path = path_on_node.into();
+        let mut places = ProjectRecord::default();
+        places.places.entry("./data".into()).or_default().path = path_on_node.into();
         rights::check_places(&View::default(), &deployer, STACK, &places)
     };
 
@@ -285,7 +316,7 @@ fn deployer_cannot_choose_the_paths_that_an_admin_mounts_later() {
 #[test]
 fn deployer_cannot_choose_the_node_of_a_service_of_admins() {
     let places =
-        StackPlaces { services: [("a_web".into(), "other".into())].into(), ..Default::default() };
+        ProjectRecord { homes: [("a_web".into(), "other".into())].into(), ..Default::default() };
 
     for (image, is_allowed) in [(CONTAINER, true), (HOST_PROCESS, false)] {
         let mut rig = StackRig::with_revision(image);
@@ -302,12 +333,12 @@ fn deployer_cannot_forget_the_volume_that_stands_for_a_path_of_an_admin() {
     let mut rig = StackRig::with_revision(HOST_PROCESS);
     let deployer = rig.add_deployer();
     rig.settle();
-    let mut places = StackPlaces::default();
-    places.services.insert("a_web".into(), String::new());
-    places.paths.entry("./data".into()).or_default();
-    rig.write(|tx, _| tx.put_state(STACK, &places)).unwrap();
+    let mut places = ProjectRecord::default();
+    places.homes.insert("a_web".into(), String::new());
+    places.places.entry("./data".into()).or_default();
+    rig.write(|tx, _| tx.put_project(STACK, &places)).unwrap();
 
-    places.paths.clear();
+    places.places.clear();
 
     assert!(rights::check_places(&rig.view, &deployer, STACK, &places).is_err());
 }

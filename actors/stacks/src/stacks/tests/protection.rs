@@ -10,12 +10,17 @@ use super::*;
 
 impl StackRig {
     fn up(&mut self, data: DataFacts, author: &RevisionAuthor) -> Result<(), Error> {
+        let request = self.request_of_project(data);
+        self.submit(request, author)
+    }
+
+    fn request_of_project(&mut self, data: DataFacts) -> DeployStackRequest {
         let mut request = self.request(CONTAINER);
         let annotations = request.services[0].spec.as_mut().unwrap().annotations.as_mut().unwrap();
         annotations.labels.insert(COMPOSE_LABEL.into(), "true".into());
 
         request.facts = Some(ProjectFacts { data: Some(data.into()), ..Default::default() });
-        self.submit(request, author)
+        request
     }
 
     fn record(&self) -> ProjectData {
@@ -71,8 +76,20 @@ fn deployer_cannot_move_the_paths_that_a_rollback_mounts() {
     let mut rig = StackRig::new();
     let deployer = rig.add_deployer();
 
-    let moved_folders = [("/srv/shop".into(), "/etc".into())].into();
-    rig.up(DataFacts { moved_folders, ..Default::default() }, &deployer).unwrap();
+    let request = rig.request_of_project(DataFacts::default());
+    let mut prepared = prepared_as(&request, ProjectRecord::default());
+    prepared.moved_folders.insert("/srv/shop".into(), "/etc".into());
+    rig.submit_project(request, prepared, &deployer).unwrap();
+
+    assert!(rig.record().moved_folders.is_empty());
+}
+
+#[test]
+fn client_cannot_record_a_moved_folder() {
+    let mut rig = StackRig::new();
+
+    let moved_folders = [("/srv/shop".into(), "/srv/blog".into())].into();
+    rig.up(DataFacts { moved_folders, ..Default::default() }, &admin()).unwrap();
 
     assert!(rig.record().moved_folders.is_empty());
 }

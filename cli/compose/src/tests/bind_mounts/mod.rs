@@ -2,6 +2,7 @@
 
 mod bound_volumes;
 mod engine_networks;
+mod facts;
 mod nodes;
 mod traefik;
 
@@ -12,13 +13,12 @@ use std::{
     path::Path,
 };
 
-use project_plan::mounts::MountPlan;
-use project_plan::{
-    DeployedProject,
-    deployment::{mount_plan, prepare},
-};
+use project_plan::{DeployedProject, deployment::prepare};
 use protocol::{
-    swarm::{MissingPaths, MountPlace, NetworkNodes, StackPlaces},
+    swarm::{
+        MissingPaths, MountPlace, NetworkNodes, NodeAnswers, Preparation, ProjectRecord,
+        missing_paths::Nodes,
+    },
     wire::{
         ContainerSpec, Mount, Node, NodeDescription, PluginDescription, Service, ServiceSpec, Task,
         TaskState, mount::Type, node_status::State, task_spec::Runtime,
@@ -63,7 +63,9 @@ fn checkout(keys: &str) -> TempDir {
 /// The cluster between deployments.
 #[derive(Default)]
 struct Cluster {
-    places: StackPlaces,
+    record: ProjectRecord,
+    resets_places: bool,
+    plan_count: u32,
     /// The mount with which `stack deploy` has created the service on `n2`.
     earlier_mount: Option<Mount>,
     /// The services that deployments name; all if empty.
@@ -80,7 +82,7 @@ struct Cluster {
 /// The result of a plan.
 struct Planned {
     stack: Stack,
-    plan: MountPlan,
+    plan: Preparation,
     warnings: Vec<String>,
 }
 
@@ -103,15 +105,32 @@ impl Cluster {
         stack.select(&self.selected, Dependencies::Excluded);
 
         let mut request = stack.prepare_request(from);
-        request.places = Some(self.places.clone());
-        let preparation = prepare(request, &self.deployed_project());
-        stack.apply_preparation(&preparation)?;
+        request.answers = Some(self.answers());
+        request.resets_places = self.resets_places;
+        self.plan_count += 1;
+        let prepared = prepare(request, &self.deployed_project());
+        let plan = prepared.preparation;
+        stack.apply_preparation(&plan)?;
 
-        let plan = mount_plan(&preparation);
-        let warnings = preparation.findings.iter().filter(|finding| finding.is_warning());
+        let warnings = plan.findings.iter().filter(|finding| finding.is_warning());
+        let warnings = warnings.map(ToString::to_string).collect();
 
-        self.places = plan.places.clone();
-        Ok(Planned { stack, plan, warnings: warnings.map(ToString::to_string).collect() })
+        self.record = prepared.record;
+        Ok(Planned { stack, plan, warnings })
+    }
+
+    fn answers(&self) -> NodeAnswers {
+        let mut answers = NodeAnswers {
+            missing_paths: Some(self.missing_paths.clone()),
+            engine_networks: self.engine_networks.clone(),
+            absent_volumes: vec!["p_new".into()],
+            ..Default::default()
+        };
+        for (volume, ids) in &self.volume_holders {
+            let ids = ids.iter().cloned().collect();
+            answers.volume_holders.insert(volume.clone(), Nodes { ids });
+        }
+        answers
     }
 
     fn deployed_project(&self) -> DeployedProject {
@@ -135,10 +154,8 @@ impl Cluster {
             tasks: vec![task],
             nodes,
             bound_nodes: self.bound_nodes.clone(),
-            missing_paths: self.missing_paths.clone(),
-            engine_networks: self.engine_networks.clone(),
-            volume_holders: self.volume_holders.clone(),
-            absent_volumes: ["p_new".into()].into(),
+            places: self.record.clone(),
+            id_prefix: self.plan_count.to_string(),
             ..Default::default()
         }
     }
@@ -152,7 +169,7 @@ impl Cluster {
         words.extend(
             spec.container().unwrap().mounts.iter().map(|mount| mount.r#type().as_str_name()),
         );
-        words.extend(plan.sent_files.iter().map(|_| "SECRET"));
+        words.extend(plan.files.iter().map(|_| "SECRET"));
         words.extend(warnings.iter().map(|_| "warning"));
         words.join(" ")
     }
@@ -280,7 +297,10 @@ fn data_does_not_follow_the_link_to_the_current_release() {
     assert_eq!(Path::new(&cluster.mounted_source(&current)), data);
 
     let Planned { plan, warnings, .. } = cluster.plan(&current, N1).unwrap();
-    assert_eq!(plan.followed_sources["p_a"], [current.join("compose.yml")]);
+    assert_eq!(
+        plan.direct_mounts[0].read_only_sources,
+        [current.join("compose.yml").display().to_string()]
+    );
     assert_eq!(warnings, [""; 0]);
 }
 
@@ -347,12 +367,12 @@ fn link_in_a_place_of_an_earlier_release_causes_a_warning_and_no_new_task() {
         ..Default::default()
     };
     let mut cluster = Cluster::default();
-    cluster.places.paths.insert("./dir".into(), place);
+    cluster.record.places.insert("./dir".into(), place);
 
     let Planned { plan, warnings, .. } = cluster.plan(&current, N1).unwrap();
 
     assert!(warnings.concat().contains("contains a symbolic link"), "{plan:?}");
-    assert!(plan.followed_sources.is_empty());
+    assert!(plan.direct_mounts.is_empty());
 }
 
 #[test]
@@ -368,19 +388,19 @@ fn service_that_cannot_get_its_mounts_is_refused() {
 }
 
 /// Plans a new project from a laptop, and returns the constraints of its services with the warnings.
-fn placement(services: &str, places: StackPlaces) -> Result<String, String> {
+fn placement(services: &str, record: ProjectRecord) -> Result<String, String> {
     let folder = checkout("");
     fs::write(folder.path().join("compose.yml"), format!("services: {{{services}}}")).unwrap();
     let Planned { stack, warnings, .. } =
-        Cluster { places, ..Default::default() }.plan(folder.path(), LAPTOP)?;
+        Cluster { record, ..Default::default() }.plan(folder.path(), LAPTOP)?;
 
     let constraints = stack.services.iter().map(|service| service.spec.constraints().join("+"));
     Ok(Vec::from_iter(constraints.chain(warnings)).join(" "))
 }
 
-fn with_homes(homes: &[(&str, &str)]) -> StackPlaces {
-    let services = homes.iter().map(|(service, node)| (service.to_string(), node.to_string()));
-    StackPlaces { services: services.collect(), ..Default::default() }
+fn with_homes(homes: &[(&str, &str)]) -> ProjectRecord {
+    let homes = homes.iter().map(|(service, node)| (service.to_string(), node.to_string()));
+    ProjectRecord { homes: homes.collect(), ..Default::default() }
 }
 
 #[test]
@@ -460,7 +480,7 @@ fn inner_folder_keeps_its_volume_after_an_upgrade_of_the_engines() {
     cluster.plan(folder.path(), LAPTOP).unwrap();
 
     cluster.engine_version = "26.1.5";
-    assert_eq!(cluster.plan(folder.path(), LAPTOP).unwrap().plan.fills.len(), 2);
+    assert_eq!(cluster.plan(folder.path(), LAPTOP).unwrap().plan.folders.len(), 2);
 }
 
 #[test]

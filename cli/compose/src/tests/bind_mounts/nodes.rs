@@ -31,7 +31,7 @@ fn absolute_path_that_no_node_has_is_a_warning() {
 #[test]
 fn deployed_reader_on_a_node_with_the_path_is_not_replaced() {
     let mut cluster = without_srv(&["n1"]);
-    cluster.places.services.insert("p_a".into(), String::new());
+    cluster.record.homes.insert("p_a".into(), String::new());
 
     assert_eq!(cluster.deploy("volumes: [/srv:/a:ro]", LAPTOP), "BIND warning");
 }
@@ -45,7 +45,7 @@ fn service_runs_on_the_node_with_the_address_of_its_port() {
 #[test]
 fn service_that_was_put_on_a_node_without_its_address_moves() {
     let mut cluster = Cluster::default();
-    cluster.places.services.insert("p_a".into(), "n1".into());
+    cluster.record.homes.insert("p_a".into(), "n1".into());
 
     assert_eq!(cluster.deploy("ports: ['192.0.2.2:80:80']", N1), "node.id==n2");
 }
@@ -69,7 +69,7 @@ fn own_constraint_on_the_former_home_is_not_recorded_as_generated() {
 
     cluster.deploy("deploy: {placement: {constraints: [node.id==n1]}}", N1);
 
-    assert_eq!(cluster.places.services.get("p_a"), None);
+    assert_eq!(cluster.record.homes.get("p_a"), None);
 }
 
 /// Returns a cluster in which `n1` and `n3` have `/srv`, and `n2` lacks it.
@@ -90,7 +90,7 @@ fn members_that_read_a_path_get_different_nodes_with_it() {
 
     cluster.deploy(&format!("{member}}}, b: {{image: a, {member}"), LAPTOP);
 
-    assert_eq!(Vec::from_iter(cluster.places.services.values()), ["n1", "n3"]);
+    assert_eq!(Vec::from_iter(cluster.record.homes.values()), ["n1", "n3"]);
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn node_that_has_confirmed_a_path_is_preferred_to_a_silent_one() {
 #[test]
 fn service_stays_with_its_volume_although_another_node_has_its_address() {
     let mut cluster = Cluster::with_earlier_mount(Type::Volume);
-    cluster.places.services.insert("p_a".into(), "n2".into());
+    cluster.record.homes.insert("p_a".into(), "n2".into());
 
     assert_eq!(cluster.deploy("ports: ['192.0.2.1:80:80']", LAPTOP), "node.id==n2 warning");
 }
@@ -115,9 +115,9 @@ fn members_stay_together_if_their_file_does_not_fit_into_a_secret() {
     let folder = checkout(&format!("{member}}}, b: {{image: a, {member}"));
     fs::write(folder.path().join("large"), vec![0; 1 << 20]).unwrap();
     let mut cluster = Cluster::default();
-    cluster.places.services = ["p_a", "p_b"].map(|name| (name.to_owned(), "n1".to_owned())).into();
+    cluster.record.homes = ["p_a", "p_b"].map(|name| (name.to_owned(), "n1".to_owned())).into();
 
     let plan = cluster.plan(folder.path(), N1).unwrap().plan;
 
-    assert!(plan.sent_files.is_empty());
+    assert!(plan.files.is_empty());
 }

@@ -10,12 +10,13 @@ use std::{
 };
 
 use compose::{DataSettings, Stack};
-use project_plan::mounts::{MountPlan, SentFolder};
 use prost::Message;
 use protocol::{
     container_option::Instruction,
     finding::{Finding, FindingCode},
-    swarm::{CompareFolderRequest, FolderComparison, folder_comparison::State},
+    swarm::{
+        CompareFolderRequest, FolderComparison, FolderUpload, Preparation, folder_comparison::State,
+    },
     wire::{Service, ServiceSpec, Task},
 };
 use rollout::health::TaskCondition;
@@ -63,12 +64,13 @@ enum Verdict<'c> {
 
 impl SentFolders {
     /// Fails if `--overwrite` names a folder that is not sent.
-    pub(super) fn new(plan: &MountPlan, options: &DeployOptions) -> Result<Self, Error> {
+    pub(super) fn new(plan: &Preparation, options: &DeployOptions) -> Result<Self, Error> {
         let mut overwritten = BTreeSet::new();
         for named in &options.mounts.overwrite {
-            let is_named =
-                |folder: &&SentFolder| is_same_folder(named, folder) && !folder.source.is_file();
-            let Some(folder) = plan.fills.values().find(is_named) else {
+            let is_named = |folder: &&FolderUpload| {
+                is_same_folder(named, folder) && !Path::new(&folder.source).is_file()
+            };
+            let Some(folder) = plan.folders.iter().find(is_named) else {
                 return Err(Error::usage(format!(
                     "--overwrite: {} is not a writable folder that this deployment sends",
                     named.display()
@@ -86,13 +88,14 @@ impl SentFolders {
         &mut self,
         images: &mut ProjectImages<'_>,
         stack: &mut Stack,
-        plan: &MountPlan,
+        plan: &Preparation,
         running: &[Service],
     ) -> Result<(), Error> {
         rules::check_declarations(stack, plan, &mut images.findings);
         let project = stack.project_folder.clone().unwrap_or_default();
 
-        for (volume, folder) in &plan.fills {
+        for folder in &plan.folders {
+            let volume = &folder.volume;
             let deployed = deployed_images(running, volume);
             let specs = stack.services.iter_mut().map(|service| &mut service.spec);
             let users = Vec::from_iter(specs.filter(|spec| mounts(spec, volume)));
@@ -106,7 +109,7 @@ impl SentFolders {
                 settings: &stack.data,
             };
             // A single file is data, so only a new volume needs it.
-            let choice = if folder.source.is_file() && deployed.is_empty() {
+            let choice = if Path::new(&folder.source).is_file() && deployed.is_empty() {
                 Some(target.push(images).await?)
             } else {
                 self.choose_image(images, target).await?
@@ -263,7 +266,7 @@ impl SentFolders {
 #[derive(Clone, Copy)]
 struct FolderTarget<'t> {
     volume: &'t str,
-    folder: &'t SentFolder,
+    folder: &'t FolderUpload,
     deployed: &'t DeployedImages,
     /// One of the services that mount it.
     user: &'t ServiceSpec,
@@ -274,7 +277,7 @@ struct FolderTarget<'t> {
 impl FolderTarget<'_> {
     async fn push(&self, images: &mut ProjectImages<'_>) -> Result<String, Error> {
         let platform = images.platform(self.user);
-        images.push_folder(self.volume, &self.folder.source, platform).await
+        images.push_folder(self.volume, Path::new(&self.folder.source), platform).await
     }
 
     fn question(&self, content: &FolderContent, overwrites: bool) -> Result<MergeQuestion, Error> {
@@ -312,24 +315,24 @@ fn mounts(spec: &ServiceSpec, volume: &str) -> bool {
 }
 
 /// Whether a value of `--overwrite` is the key of a folder, or leads to it from the working directory.
-fn is_same_folder(named: &Path, folder: &SentFolder) -> bool {
+fn is_same_folder(named: &Path, folder: &FolderUpload) -> bool {
     let real = |path: &Path| path.canonicalize().ok();
     named == Path::new(&folder.key)
-        || real(named).is_some_and(|named| Some(named) == real(&folder.source))
+        || real(named).is_some_and(|named| Some(named) == real(Path::new(&folder.source)))
 }
 
 /// Reads a folder; `None` if there is nothing to send. A folder with the data of a local Compose often belongs to
 /// another user, so one that `may_stay` unsent only causes a warning if it cannot be read.
 async fn read_content(
-    folder: &SentFolder,
+    folder: &FolderUpload,
     may_stay: bool,
     findings: &mut Vec<Finding>,
 ) -> Result<Option<FolderContent>, Error> {
-    if !folder.source.is_dir() {
+    if !Path::new(&folder.source).is_dir() {
         return Ok(None);
     }
 
-    let source: PathBuf = folder.source.clone();
+    let source = PathBuf::from(&folder.source);
     let read = move || pack::content(&source).map_err(|error| Error::Failed(error.to_string()));
     match blocking(read).await {
         Err(error) if may_stay => {

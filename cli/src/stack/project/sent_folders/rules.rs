@@ -3,12 +3,11 @@
 use std::{collections::BTreeMap, fs, os::unix::ffi::OsStrExt, path::Path};
 
 use compose::{DataSettings, FileRole, Stack};
-use project_plan::mounts::{MountPlan, SentFolder};
 use prost::Message;
 use protocol::{
     finding::{Finding, FindingCode},
     sent_folder::RULES_BYTES_MAX,
-    swarm::{FolderListing, FolderRules},
+    swarm::{FolderListing, FolderRules, FolderUpload, Preparation},
 };
 use swarm_client::Error;
 
@@ -21,12 +20,12 @@ const PACKAGE_FOLDERS: [&str; 3] = ["node_modules", "site-packages", "vendor"];
 
 /// Returns the rules for a folder with this listing, in the project whose files are in `project`.
 pub(super) fn collect(
-    folder: &SentFolder,
+    folder: &FolderUpload,
     listing: &FolderListing,
     project: &Path,
     settings: &DataSettings,
 ) -> Result<FolderRules, Error> {
-    let source = folder.source.as_path();
+    let source = Path::new(&folder.source);
     let repository = origin::repository(source);
     let checkout = repository.unwrap_or(if source.starts_with(project) { project } else { source });
     let path_in_checkout = source.strip_prefix(checkout).expect("it is an ancestor");
@@ -94,13 +93,13 @@ fn ignore_files(
 }
 
 /// Warns of each declaration that no writable mount concerns, such as one with a path of the container.
-pub(super) fn check_declarations(stack: &Stack, plan: &MountPlan, findings: &mut Vec<Finding>) {
+pub(super) fn check_declarations(stack: &Stack, plan: &Preparation, findings: &mut Vec<Finding>) {
     if !stack.inactive_services.is_empty() {
         return;
     }
 
     let project = stack.project_folder.clone().unwrap_or_default();
-    let mut sources = Vec::from_iter(plan.places.paths.keys().map(|key| project.join(key)));
+    let mut sources = Vec::from_iter(plan.placed_keys.iter().map(|key| project.join(key)));
     sources.extend(stack.relative_sources.keys().map(Into::into));
 
     for (path, declared) in &stack.data.files {

@@ -303,7 +303,7 @@ fn retired_method_is_not_unimplemented_for_an_old_swarmctl() {
         for (user_agent, code) in
             [(OLD_SWARMCTL, Code::FailedPrecondition), (USER_AGENT, Code::Unimplemented)]
         {
-            let request = request_by(user_agent, "/swarm.v1.Stacks/Deploy", manager());
+            let request = request_by(user_agent, "/swarm.v1.Plans/Deploy", manager());
             let (_, status) = through(front(&world.store, ApiListener::Network), request).await;
 
             assert_eq!(status.code(), code, "{user_agent}");

@@ -8,7 +8,7 @@ use std::{
 use project_plan::{data::record_after_removal, mounts::relocation};
 use protocol::{
     project_path::volume_of,
-    swarm::{FolderState, ProjectData, ProjectPath, Relocation, SentFolderRecord, StackPlaces},
+    swarm::{FolderState, ProjectData, ProjectPath, ProjectRecord, Relocation, SentFolderRecord},
     wire::{self, Mount, ServiceSpec, mount::Type},
 };
 use rollout::{plan::data::DataSnapshot, planner::Running};
@@ -57,7 +57,7 @@ pub(super) struct ModelCluster {
     folder_places: FolderPlaces,
     pub(super) volumes: BTreeMap<String, ModelVolume>,
     pub(super) services: BTreeMap<String, ModelService>,
-    pub(super) places: StackPlaces,
+    pub(super) places: ProjectRecord,
     pub(super) record: ProjectData,
     pub(super) time: u128,
     start_count: u32,
@@ -190,7 +190,7 @@ impl ModelCluster {
         let is_named = |key: &String| {
             refusal.contains(&format!("volume use {} --node {MANAGER}", volume_of(PROJECT, key)))
         };
-        let (_, place) = self.places.paths.iter_mut().find(|(key, _)| is_named(key))?;
+        let (_, place) = self.places.places.iter_mut().find(|(key, _)| is_named(key))?;
 
         place.folder_identity.clear();
         let path = PathBuf::from(&place.path);
@@ -337,13 +337,13 @@ impl ModelCluster {
         self.services.iter().map(stored).collect()
     }
 
-    pub(super) fn snapshot(&self, places: &StackPlaces) -> DataSnapshot {
+    pub(super) fn snapshot(&self, places: &ProjectRecord) -> DataSnapshot {
         let mut snapshot = DataSnapshot::default();
         PROJECT.clone_into(&mut snapshot.project);
         snapshot.record = self.record.clone();
         snapshot.bound_volumes = self.volume_nodes();
 
-        let sent = places.paths.iter().filter(|(_, place)| place.is_volume());
+        let sent = places.places.iter().filter(|(_, place)| place.is_volume());
         snapshot.sent_volumes = sent.map(|(key, _)| volume_of(PROJECT, key)).collect();
         snapshot
     }

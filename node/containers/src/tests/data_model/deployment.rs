@@ -3,17 +3,14 @@
 use std::{collections::BTreeMap, path::Path};
 
 use project_plan::data::plan_data;
-use project_plan::mounts::moves::{
-    PathChanges, expects_data_in, record_checked_places, record_folder,
-};
 use project_plan::{
     DeployedProject,
-    deployment::{NodeQuestions, prepare},
+    deployment::{NodeQuestions, PreparedDeployment, prepare},
 };
 use protocol::{
     finding::Finding,
     harm,
-    swarm::{CreateVerb, DataFacts, FolderState, FolderUpload, Preparation},
+    swarm::{CreateVerb, DataFacts, FolderUpload, Preparation},
     wire::{self, TaskState, node_status::State},
 };
 
@@ -43,9 +40,15 @@ impl ModelCluster {
         let local = Checkout { disk: &disk, folder: &folder, node_id: MANAGER };
         let checkout = command.remote.as_ref().unwrap_or(&local);
 
-        let (mut preparation, mut facts) = self.prepare(checkout, command)?;
+        let PreparedDeployment {
+            preparation, record: places, moved_folders, replaced_paths, ..
+        } = self.prepare(checkout, command);
+        if let Some(refusal) = preparation.refusal {
+            return Err(refusal.reason);
+        }
 
-        let places = preparation.places.take().unwrap_or_default();
+        let protects = Some(command.file.is_protected);
+        let mut facts = DataFacts { protects, moved_folders, replaced_paths, ..Default::default() };
         let specs =
             Vec::from_iter(preparation.services.iter().filter_map(|service| service.spec.as_ref()));
         if command.leaves_data {
@@ -70,66 +73,26 @@ impl ModelCluster {
         Ok(findings)
     }
 
-    /// Does what `swarmctl` and `Projects/Prepare` do before the plan of the data.
-    fn prepare(
-        &mut self,
-        checkout: &Checkout<'_>,
-        command: &UpCommand<'_>,
-    ) -> Result<(Preparation, DataFacts), String> {
-        let origin = checkout.origin();
-        let local_folder = (checkout.node_id == MANAGER).then_some(origin.folder.as_str());
-
-        let mut places = self.places.clone();
-        let mut changes = match local_folder {
-            Some(_) => {
-                PathChanges::follow(&mut places, MANAGER, &origin, |path| self.disk.exists(path))
-            }
-            None => PathChanges::default(),
-        };
-
-        let mut request = checkout.request(command.file, command.selection);
+    /// Does what `swarmctl` and the leader do before the plan of the data.
+    fn prepare(&mut self, checkout: &Checkout<'_>, command: &UpCommand<'_>) -> PreparedDeployment {
+        let mut request = checkout.request(command.file, command.selection, &self.places);
         request.create = command.only_creates.then(CreateVerb::default);
-        request.places = Some(places);
-        let mut questions = NodeQuestions::of(&request);
-        questions.add_folders(&self.places);
+        request.ticket.get_or_insert_default().unix_nanos =
+            i64::try_from(self.time * 1_000_000).unwrap();
 
-        let states = self.folder_states(questions);
-        let mut preparation = prepare(request, &self.deployed_project());
-        if let Some(refusal) = preparation.refusal {
-            return Err(refusal.reason);
-        }
+        let questions = NodeQuestions::of(&request, &self.places);
+        request.answers.get_or_insert_default().folder_states = self.folder_states(questions);
 
-        let places = preparation.places.get_or_insert_default();
-        record_checked_places(places, &self.places, &states);
-        changes.follow_reports(&states, places, &self.disk);
-        changes.refuse_paths_of_other_checkouts(PROJECT, places, local_folder);
-
-        let specs = Vec::from_iter(
-            preparation.services.iter_mut().filter_map(|service| service.spec.as_mut()),
-        );
-        changes.check(|path| specs.iter().any(|spec| expects_data_in(spec, path)))?;
-        let planned = Vec::from_iter(specs.iter().map(|spec| &**spec));
-        changes.check_moves(&planned)?;
-        changes.take_back_unused_moves(places, &planned);
-
-        let replaced_paths = changes.permit_fresh_starts(specs, self.time);
-        record_folder(places, checkout.node_id, &origin);
-
-        let protects = Some(command.file.is_protected);
-        let moved_folders = changes.moved_folders;
-        Ok((
-            preparation,
-            DataFacts { protects, moved_folders, replaced_paths, ..Default::default() },
-        ))
+        prepare(request, &self.deployed_project())
     }
 
-    fn folder_states(&mut self, questions: NodeQuestions) -> BTreeMap<String, FolderState> {
+    fn folder_states(&mut self, questions: NodeQuestions) -> BTreeMap<String, i32> {
         if self.disabled == Some(DisabledRule::ReportsOfNodes) {
             return BTreeMap::new();
         }
 
         let paths = questions.folders.into_values().flatten();
-        paths.map(|path| (path.clone(), self.report_on(Path::new(&path)))).collect()
+        paths.map(|path| (path.clone(), self.report_on(Path::new(&path)).into())).collect()
     }
 
     /// Returns the volumes as they are once they have got the files of a checkout.
@@ -209,6 +172,8 @@ impl ModelCluster {
         DeployedProject {
             bound_nodes: bound_nodes.collect(),
             name: PROJECT.to_owned(),
+            places: self.places.clone(),
+            id_prefix: self.time.to_string(),
             services: self.running().into_values().collect(),
             tasks,
             nodes: vec![node(MANAGER), node(WORKER)],

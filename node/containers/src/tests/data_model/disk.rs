@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use project_plan::mounts::moves::LocalDisk;
+use protocol::swarm::FoundPath;
 
 use crate::{mounts::folder_places::FolderFacts, sent_folder::testing::Tokens};
 
@@ -21,18 +21,23 @@ pub(super) struct ModelDisk {
     last_inode: u32,
 }
 
-impl LocalDisk for ModelDisk {
-    fn lacks_files(&self, folder: &Path) -> bool {
+impl ModelDisk {
+    pub(super) fn lacks_files(&self, folder: &Path) -> bool {
         self.facts(folder).is_none_or(|facts| !facts.has_files)
     }
 
-    /// The model has no links.
-    fn is_same(&self, one: &Path, other: &Path) -> bool {
-        one == other
-    }
-}
+    /// Describes a path as `swarmctl` does. The model has no links.
+    pub(super) fn look_at(&self, path: &Path) -> FoundPath {
+        let exists = self.exists(path);
 
-impl ModelDisk {
+        FoundPath {
+            is_missing: !exists,
+            lacks_files: self.lacks_files(path),
+            resolved_path: if exists { path.display().to_string() } else { String::new() },
+            ..Default::default()
+        }
+    }
+
     pub(super) fn exists(&self, path: &Path) -> bool {
         self.entries.contains_key(path)
     }

@@ -1,13 +1,15 @@
 //! The compose file of the model, and the checkouts from which it is deployed.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
-use project_plan::mounts::moves::LocalDisk;
 use protocol::{
     facts::labels::COMPOSE_LABEL,
     swarm::{
-        MountSource, PrepareRequest, ProjectCheckout, ProjectOrigin, StackService,
-        mount_source::Kind,
+        FoundPath, MountSource, PrepareRequest, ProjectCheckout, ProjectOrigin, ProjectRecord,
+        StackService, mount_source::Kind,
     },
     wire::{
         Annotations, ContainerSpec, Mount, ReplicatedService, ServiceSpec, TaskSpec,
@@ -106,7 +108,12 @@ impl Checkout<'_> {
     }
 
     /// Describes the services and their sources, as `swarmctl` does.
-    pub(super) fn request(&self, file: ComposeFile, selection: Selection) -> PrepareRequest {
+    pub(super) fn request(
+        &self,
+        file: ComposeFile,
+        selection: Selection,
+        record: &ProjectRecord,
+    ) -> PrepareRequest {
         let (selected, left_out): (Vec<_>, Vec<_>) =
             self.specs(file).into_iter().partition(|spec| selection.includes(spec.name()));
         let (unselected, inactive) = match selection {
@@ -126,6 +133,8 @@ impl Checkout<'_> {
             node_id: self.node_id.to_owned(),
             sources: sources.collect(),
             unused_data_paths: unused_data.map(|mount| mount.source.clone()).collect(),
+            origin: Some(self.origin()),
+            found_paths: self.found_paths(record),
         };
 
         let service = |spec| StackService { spec: Some(spec), ..Default::default() };
@@ -136,6 +145,17 @@ impl Checkout<'_> {
             unselected_services: unselected.into_iter().map(service).collect(),
             ..Default::default()
         }
+    }
+
+    fn found_paths(&self, record: &ProjectRecord) -> BTreeMap<String, FoundPath> {
+        let mut found = BTreeMap::new();
+
+        for (key, place) in record.places.iter().filter(|(_, place)| !place.is_volume()) {
+            for path in [PathBuf::from(&place.path), PathBuf::from_iter(&self.folder.join(key))] {
+                found.insert(path.display().to_string(), self.disk.look_at(&path));
+            }
+        }
+        found
     }
 
     fn specs(&self, file: ComposeFile) -> Vec<ServiceSpec> {

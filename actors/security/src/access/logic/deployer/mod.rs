@@ -46,11 +46,8 @@ pub fn check(deployer: &str, rpc: &Rpc, message: &[u8], view: &View) -> Result<(
         }
         // These calls are checked later: each service of a stack passes `check_planned` when the
         // revision is stored, and again when the rollout writes the service.
-        "/swarm.v1.Plans/Deploy" | "/swarm.v1.Stacks/Rollback" | "/swarm.v1.Stacks/Forget" => {
-            Ok(())
-        }
-        // Each step of the command is checked like the call that would do the same.
-        "/swarm.v1.Projects/Submit" => Ok(()),
+        // Each step of a command is checked like the call that would do the same.
+        "/swarm.v1.Changes/Submit" | "/swarm.v1.Stacks/Forget" => Ok(()),
         // The transactions of these calls protect the images and tags of admins.
         "/swarm.v1.ClusterImages/UploadBlob"
         | "/swarm.v1.ClusterImages/CommitPush"

@@ -15,8 +15,8 @@ use protocol::{
     release::ClientProgram,
     settings,
     swarm::{
-        DeployStackRequest, RevisionAuthor, RevisionKind, Stack, StackContent, StackRevision,
-        StackService, rollout_step::Action, stack_revision::State,
+        DeployStackRequest, ProjectRecord, RevisionAuthor, RevisionKind, Stack, StackContent,
+        StackRevision, StackService, rollout_step::Action, stack_revision::State,
     },
     wire,
 };
@@ -50,10 +50,11 @@ const FACTS_BYTES_MAX: usize = 128 << 10;
 const RESTRICTIONS_BYTES_MAX: usize = 128 << 10;
 
 impl Submission {
-    /// Checks a deployment, and prepares a revision with its specs.
-    pub fn deployment(
+    /// Checks a deployment, and prepares a revision with its specs. `places` replace the stored ones.
+    pub(super) fn of_specs(
         view: &View,
         mut request: DeployStackRequest,
+        places: Option<ProjectRecord>,
         author: RevisionAuthor,
         client: ClientProgram,
         now: Timestamp,
@@ -62,18 +63,13 @@ impl Submission {
         let name = &request.name;
         check_name(name)?;
         check_services(name, &request.services)?;
-        let specs = request.services.iter().filter_map(|service| service.spec.as_ref());
-        data_record::check_upgraded(view, name, specs)?;
-        if let Some(places) = &request.places {
-            rights::check_places(view, &author, name, places)?;
-        }
 
         let stack = stored_or_empty(view, name);
         let mut submission = Self::new(view, &stack, request.ticket.take(), author, now)?;
         let mut cluster = cluster_snapshot::take(view, &stack.name, now);
-        data_snapshot::add_request(&mut cluster.data, view, &request);
+        data_snapshot::add_request(&mut cluster.data, view, &request, places.as_ref());
 
-        submission.places = request.places.take();
+        submission.places = places;
         submission.restrictions.clone_from(&request.restrictions);
         submission.revision.options = request.options;
         let payload_ids = existing_payloads(view, mem::take(&mut request.payload_ids));
@@ -353,8 +349,8 @@ fn check_stack_count(view: &View, stack: &Stack) -> Result<(), Error> {
     unsupported_beyond(others + 1, STACKS_MAX, "stacks with revisions")
 }
 
-/// Fails with `Unimplemented` if `count` exceeds a limit of revisions. Docker returns the same code, and in both cases
-/// the client writes the services of a plain stack itself.
+/// Fails with `Unimplemented` if `count` exceeds a limit of revisions. The client then writes the services of a plain
+/// stack itself.
 pub fn unsupported_beyond(count: usize, limit: usize, what: &str) -> Result<(), Error> {
     if count > limit {
         return Err(Error::Unimplemented(format!("managers store at most {limit} {what}")));

@@ -8,6 +8,7 @@
 
 mod deployment;
 mod dry_run;
+mod places;
 mod provenance;
 mod rollback;
 
@@ -21,16 +22,18 @@ use protocol::{
     finding::Severity,
     id::ID_CHARS,
     swarm::{
-        DeploymentPlan, DeploymentTicket, MountedFiles, ProjectData, RevisionAuthor, RolloutChores,
-        RolloutStep, Stack, StackPart, StackPlaces, StackRestrictions, StackRevision,
+        DeploymentPlan, DeploymentTicket, MountedFiles, ProjectRecord, RevisionAuthor,
+        RolloutChores, RolloutStep, Stack, StackPart, StackRestrictions, StackRevision,
         stack_revision::State,
     },
 };
 use rollout::planner::{Planner, is_change};
 
+use self::places::Layout;
 pub use self::{
     deployment::{check_name, unsupported_beyond},
     dry_run::ServiceRefusal,
+    places::stored_places,
 };
 use super::{
     changed_places, chores,
@@ -57,8 +60,10 @@ pub struct Submission {
     plan: Plan,
     /// Whether the project was protected when the submission was prepared.
     was_protected: bool,
-    /// The places of mounts that replace the stored ones, if the request has any.
-    places: Option<StackPlaces>,
+    /// The record from which the mounts were planned.
+    layout: Layout,
+    /// The places and homes that replace the stored ones, if they change.
+    places: Option<ProjectRecord>,
     /// The same for the record of restrictions.
     restrictions: Option<StackRestrictions>,
     /// Part 0 of each new content, which is stored together with the revision.
@@ -99,6 +104,7 @@ impl Submission {
             recovered: revisions::recovered(view, stack, now),
             plan: Plan::default(),
             was_protected: is_protected(view, &stack.name),
+            layout: Layout::of(view, &stack.name),
             places: None,
             restrictions: None,
             first_parts: Vec::new(),
@@ -122,7 +128,7 @@ impl Submission {
     /// if no service changes, so that a deployment which began earlier is still refused.
     pub fn commit(self, tx: &mut Transaction) -> Result<(), Error> {
         let mut stack = stored_or_empty(tx, &self.name);
-        if has_revision_for(&stack, &self.ticket) {
+        if is_stored(&stack, &self.ticket) {
             return Ok(());
         }
 
@@ -135,7 +141,6 @@ impl Submission {
             }
         }
 
-        check_not_relocated(tx, &self.name, &self.ticket)?;
         self.overrule_commands(tx)?;
         self.store_places(tx)?;
         self.store_restrictions(tx)?;
@@ -185,18 +190,16 @@ impl Submission {
         Ok(())
     }
 
-    /// Replaces the stored places with the places in the request. If the request omits them, the stored places stay; if
-    /// it has an empty set, they are deleted.
+    /// Stores the planned places and homes. Fails if a move or another deployment has changed the record since the plan, because
+    /// the specs could send services back to outdated data.
     fn store_places(&self, tx: &mut Transaction) -> Result<(), Error> {
-        let Some(places) = &self.places else { return Ok(()) };
-
-        if *places == StackPlaces::default() {
-            tx.remove_state::<StackPlaces>(&self.name)?;
-        } else {
-            let stored: StackPlaces = tx.state(&self.name).unwrap_or_default();
-            tx.put_state(&self.name, &places.clone().succeeding(&stored))?;
+        if Layout::of(tx, &self.name) != self.layout {
+            return Err(places::outdated_plan());
         }
-        Ok(())
+        let Some(places) = self.places.clone() else { return Ok(()) };
+
+        let data = tx.project(&self.name).and_then(|stored| stored.data);
+        Ok(tx.put_project(&self.name, &ProjectRecord { data, ..places })?)
     }
 
     fn store_restrictions(&self, tx: &mut Transaction) -> Result<(), Error> {
@@ -246,7 +249,7 @@ impl Submission {
 }
 
 fn is_protected(view: &View, project: &str) -> bool {
-    view.state::<ProjectData>(project).is_some_and(|record| record.is_protected)
+    view.project_data(project).is_some_and(|record| record.is_protected)
 }
 
 fn stored_or_empty(view: &View, name: &str) -> Stack {
@@ -254,8 +257,11 @@ fn stored_or_empty(view: &View, name: &str) -> Stack {
 }
 
 /// Whether the request with this ticket is stored already, and was repeated after a lost answer.
-fn has_revision_for(stack: &Stack, ticket: &DeploymentTicket) -> bool {
-    stack.revisions.iter().any(|revision| revision.id == ticket.id)
+fn is_stored(stack: &Stack, ticket: &DeploymentTicket) -> bool {
+    // A request that changes no service leaves only its ticket.
+    let is_last = stack.ticket.as_ref().is_some_and(|last| last.id == ticket.id);
+
+    is_last || stack.revisions.iter().any(|revision| revision.id == ticket.id)
 }
 
 /// Refuses a deployment that began before the last stored one, so that a slow client cannot
@@ -267,23 +273,11 @@ fn check_not_overtaken(view: &View, stack: &Stack, ticket: &DeploymentTicket) ->
     // deployments.
     let is_comparable = last.index <= view.index();
     let last_began_later = (last.index, last.unix_nanos) > (ticket.index, ticket.unix_nanos);
-    if is_comparable && last_began_later && !has_revision_for(stack, ticket) {
+    if is_comparable && last_began_later && !is_stored(stack, ticket) {
         return Err(Error::FailedPrecondition(format!(
             "superseded by a deployment of stack {} that began later",
             stack.name
         )));
-    }
-    Ok(())
-}
-
-/// Refuses a deployment that was planned before a move. It would send the services back to their outdated folders.
-fn check_not_relocated(view: &View, project: &str, ticket: &DeploymentTicket) -> Result<(), Error> {
-    let has_moved =
-        view.state::<ProjectData>(project).is_some_and(|record| !record.relocations.is_empty());
-    if has_moved && view.state_version::<StackPlaces>(project) > Some(ticket.index) {
-        return Err(Error::FailedPrecondition(
-            "the data of the project has just moved: try again".to_owned(),
-        ));
     }
     Ok(())
 }

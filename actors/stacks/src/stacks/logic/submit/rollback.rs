@@ -8,7 +8,7 @@ use protocol::{
     swarm::{RevisionAuthor, RevisionKind, RollbackStackRequest, Stack, StackRevision},
 };
 
-use super::{Submission, has_revision_for};
+use super::{Submission, is_stored};
 use crate::{
     control::Error,
     stacks::logic::{cluster_snapshot, data_record, read, revisions},
@@ -29,7 +29,7 @@ impl Submission {
         let mut submission = Self::new(view, &stack, request.ticket, author, now)?;
         // The client has repeated a request that is stored already. `commit` will ignore it, so no target is looked up,
         // which could fail by now.
-        if has_revision_for(&stack, &submission.ticket) {
+        if is_stored(&stack, &submission.ticket) {
             return Ok(submission);
         }
 

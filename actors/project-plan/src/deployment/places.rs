@@ -1,0 +1,138 @@
+//! Plans the next record of a project: lets its places follow a moved folder, has the mounts planned, refuses what would start
+//! on the wrong data, and gives the places their IDs.
+
+use std::collections::BTreeMap;
+
+use protocol::{
+    swarm::{
+        FolderState, MountPlace, ObservedTasks, PlacedMount, PreparationRefusal, PrepareRequest,
+        ProjectCheckout, ProjectRecord,
+    },
+    wire::{Mount, ServiceSpec, mount::Type},
+};
+
+use super::{PreparedDeployment, mounts::replace_bind_mounts, specs, specs_mut};
+use crate::{
+    DeployedProject,
+    mounts::moves::{PathChanges, expects_data_in, record_checked_places, record_folder},
+};
+
+const NANOS_PER_MILLI: u128 = 1_000_000;
+
+/// Rewrites the mounts and the constraints in a request, and adds the record and the uploads to `prepared`.
+pub(super) fn plan(
+    request: &mut PrepareRequest,
+    project: &DeployedProject,
+    tasks: &ObservedTasks,
+    prepared: &mut PreparedDeployment,
+) -> Result<(), PreparationRefusal> {
+    let checkout = request.checkout.take().unwrap_or_default();
+    let preparation = &mut prepared.preparation;
+    let stored = &project.places;
+
+    let mut followed = stored.clone();
+    let mut changes = PathChanges::follow(&mut followed, &checkout);
+
+    let start = if request.resets_places { ProjectRecord::default() } else { followed.clone() };
+    let mut record = replace_bind_mounts(request, &checkout, project, tasks, start, preparation)?;
+
+    record_checked_places(&mut record, stored, &folder_states(request));
+    check_paths(request, &checkout, &mut record, &mut changes)
+        .map_err(|reason| PreparationRefusal { reason, ..Default::default() })?;
+
+    let began = request.ticket.as_ref().map_or(0, |ticket| ticket.unix_nanos);
+    let millis = u128::try_from(began).unwrap_or_default() / NANOS_PER_MILLI;
+    let replaced_paths =
+        changes.permit_fresh_starts(specs_mut(&mut request.services).collect(), millis);
+
+    record_folder(&mut record, &checkout);
+    record_former_homes(&mut record, stored);
+    assign_ids(&mut record, [&followed, stored], &project.id_prefix);
+    for spec in specs_mut(&mut request.services) {
+        link_mounts(spec, &record);
+    }
+
+    preparation.findings.append(&mut changes.findings);
+    preparation.placed_keys = record.places.keys().cloned().collect();
+    prepared.record = record;
+    prepared.moved_folders = changes.moved_folders;
+    prepared.replaced_paths = replaced_paths;
+    prepared.empty_paths = changes.empty_paths;
+    Ok(())
+}
+
+fn folder_states(request: &PrepareRequest) -> BTreeMap<String, FolderState> {
+    let mut states = BTreeMap::new();
+    for (path, state) in request.answers.iter().flat_map(|answers| &answers.folder_states) {
+        states.insert(path.clone(), FolderState::try_from(*state).unwrap_or_default());
+    }
+    states
+}
+
+/// Fails if a planned service could start on empty or outdated data. Takes back the moves that no planned service confirms.
+fn check_paths(
+    request: &PrepareRequest,
+    checkout: &ProjectCheckout,
+    record: &mut ProjectRecord,
+    changes: &mut PathChanges,
+) -> Result<(), String> {
+    changes.follow_reports(&folder_states(request), record, checkout);
+    changes.refuse_paths_of_other_checkouts(&request.project, record, checkout);
+
+    let planned = Vec::from_iter(specs(&request.services));
+    changes.check(|path| planned.iter().any(|spec| expects_data_in(spec, path)))?;
+    changes.check_moves(&planned)?;
+    changes.take_back_unused_moves(record, &planned);
+    Ok(())
+}
+
+/// Remembers the home that each service has left last, because a rollback can bring that pin back.
+fn record_former_homes(record: &mut ProjectRecord, stored: &ProjectRecord) {
+    record.former_homes.clear();
+
+    for (service, home) in &record.homes {
+        let left_now = stored.homes.get(service).filter(|old| !old.is_empty() && *old != home);
+        if let Some(former) = left_now.or(stored.former_homes.get(service)) {
+            record.former_homes.insert(service.clone(), former.clone());
+        }
+    }
+}
+
+/// Gives each place the ID that an `earlier` record has for its key and location, or else a new one.
+fn assign_ids(record: &mut ProjectRecord, earlier: [&ProjectRecord; 2], id_prefix: &str) {
+    for (number, (key, place)) in record.places.iter_mut().enumerate() {
+        let mut of_key = earlier.iter().filter_map(|earlier| earlier.places.get(key));
+
+        place.id = match of_key.find(|earlier| earlier.has_location_of(place)) {
+            Some(earlier) => earlier.id.clone(),
+            None => format!("{id_prefix}-{number}"),
+        };
+    }
+}
+
+/// Completes the facts of the mounts that a spec has got for the bind mounts in its files. A file that has become a secret
+/// needs none, and neither does a path outside the project folder that has no place.
+fn link_mounts(spec: &mut ServiceSpec, record: &ProjectRecord) {
+    let mut facts = spec.places().cloned().unwrap_or_default();
+    let mounts = spec.container().map_or(&[][..], |container| &container.mounts);
+
+    let mut linked = Vec::new();
+    for PlacedMount { target, key, .. } in facts.mounts {
+        let Some(mount) = mounts.iter().find(|mount| mount.target == target) else { continue };
+        let place = record.places.get(&key).filter(|place| is_mount_of(mount, place));
+
+        if place.is_some() || key.starts_with("./") {
+            let place_id = place.map(|place| place.id.clone()).unwrap_or_default();
+            linked.push(PlacedMount { target, key, place_id });
+        }
+    }
+    linked.sort_by(|one, other| one.target.cmp(&other.target));
+
+    facts.mounts = linked;
+    spec.set_places(facts);
+}
+
+/// Whether a mount uses the place of its key. A source that is no longer written may be mounted from another checkout.
+fn is_mount_of(mount: &Mount, place: &MountPlace) -> bool {
+    if mount.r#type() == Type::Bind { mount.source == place.path } else { place.path.is_empty() }
+}

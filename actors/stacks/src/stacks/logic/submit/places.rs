@@ -1,0 +1,163 @@
+//! Gives the deployment of a project what only the leader decides: its record, and the facts of its pins and mounts.
+//!
+//! The client has *finished* the specs of a first plan with its images and secrets. The leader has planned the mounts again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use actors_state::store::View;
+use project_plan::deployment::PreparedDeployment;
+use prost_types::Timestamp;
+use protocol::{
+    release::ClientProgram,
+    swarm::{
+        ComposeService, DeployStackRequest, ProjectRecord, Relocation, RevisionAuthor, StackService,
+    },
+    wire::ServiceSpec,
+};
+use rand::RngCore;
+
+use super::{Submission, check_name, check_not_overtaken, is_stored, stored_or_empty};
+use crate::{control::Error, stacks::logic::rights};
+
+/// The parts of a record from which pins and mounts are planned.
+#[derive(PartialEq)]
+pub(super) struct Layout {
+    places: ProjectRecord,
+    relocations: Vec<Relocation>,
+    moved_folders: BTreeMap<String, String>,
+}
+
+impl Layout {
+    pub(super) fn of(view: &View, project: &str) -> Self {
+        let data = view.project_data(project).unwrap_or_default();
+
+        Self {
+            places: stored_places(view, project),
+            relocations: data.relocations,
+            moved_folders: data.moved_folders,
+        }
+    }
+}
+
+/// Returns the record of a project without its `data`.
+pub fn stored_places(view: &View, project: &str) -> ProjectRecord {
+    ProjectRecord { data: None, ..view.project(project).unwrap_or_default() }
+}
+
+pub(super) fn outdated_plan() -> Error {
+    let text = "nothing was deployed, because the data of the project or its nodes have just changed: try again";
+    Error::FailedPrecondition(text.to_owned())
+}
+
+impl Submission {
+    /// Checks the deployment of a stack whose mounts stay as they are, and prepares a revision with its specs.
+    pub fn deployment(
+        view: &View,
+        mut request: DeployStackRequest,
+        author: RevisionAuthor,
+        client: ClientProgram,
+        now: Timestamp,
+        random: &mut impl RngCore,
+    ) -> Result<Self, Error> {
+        for spec in request.services.iter_mut().filter_map(|service| service.spec.as_mut()) {
+            forget_places(spec);
+        }
+        set_path_facts(&mut request, PreparedDeployment::default());
+
+        Self::of_specs(view, request, None, author, client, now, random)
+    }
+
+    /// The same for a project, whose mounts were `prepared` on this view.
+    pub fn project_deployment(
+        view: &View,
+        mut request: DeployStackRequest,
+        prepared: PreparedDeployment,
+        author: RevisionAuthor,
+        client: ClientProgram,
+        now: Timestamp,
+        random: &mut impl RngCore,
+    ) -> Result<Self, Error> {
+        check_name(&request.name)?;
+        let stack = stored_or_empty(view, &request.name);
+        let ticket = request.ticket.clone().unwrap_or_default();
+
+        // The request is repeated after a lost answer. It has changed the record itself, and `commit` will ignore it.
+        if is_stored(&stack, &ticket) {
+            return Self::deployment(view, request, author, client, now, random);
+        }
+
+        check_not_overtaken(view, &stack, &ticket)?;
+        if prepared.preparation.refusal.is_some() {
+            return Err(outdated_plan());
+        }
+        adopt_places(&mut request.services, &prepared.preparation.services)?;
+
+        let mut places = None;
+        if prepared.record != stored_places(view, &request.name) {
+            rights::check_places(view, &author, &request.name, &prepared.record)?;
+            places = Some(prepared.record.clone());
+        }
+        set_path_facts(&mut request, prepared);
+
+        Self::of_specs(view, request, places, author, client, now, random)
+    }
+}
+
+/// Gives the finished specs the facts of the planned ones. Fails if the client has uploaded for other pins or mounts.
+fn adopt_places(finished: &mut [StackService], planned: &[StackService]) -> Result<(), Error> {
+    if finished.len() != planned.len() {
+        return Err(outdated_plan());
+    }
+
+    let planned = planned.iter().filter_map(|service| service.spec.as_ref());
+    let planned = BTreeMap::from_iter(planned.map(|spec| (spec.name(), spec)));
+
+    for spec in finished.iter_mut().filter_map(|service| service.spec.as_mut()) {
+        let planned = *planned.get(spec.name()).ok_or_else(outdated_plan)?;
+        if planned.constraints() != spec.constraints() || locations(planned) != locations(spec) {
+            return Err(outdated_plan());
+        }
+
+        match planned.places() {
+            Some(places) => spec.set_places(places.clone()),
+            None => forget_places(spec),
+        }
+    }
+    Ok(())
+}
+
+/// What a container has at a path.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Location<'s> {
+    target: &'s str,
+    source: &'s str,
+    subpath: &'s str,
+}
+
+/// Returns the mounts of a spec without their order and options. An unchanged service keeps these as it runs.
+fn locations(spec: &ServiceSpec) -> BTreeSet<Location<'_>> {
+    let mut locations = BTreeSet::new();
+
+    for mount in spec.container().into_iter().flat_map(|container| &container.mounts) {
+        let subpath = mount.volume_options.as_ref().map_or("", |options| &options.subpath);
+        locations.insert(Location { target: &mount.target, source: &mount.source, subpath });
+    }
+    locations
+}
+
+fn forget_places(spec: &mut ServiceSpec) {
+    let Some(facts) = &mut spec.compose else { return };
+
+    if facts.places.take().is_some() && **facts == ComposeService::default() {
+        spec.compose = None;
+    }
+}
+
+/// Replaces what the client says has happened to the recorded paths by what the leader has concluded.
+fn set_path_facts(request: &mut DeployStackRequest, prepared: PreparedDeployment) {
+    let Some(data) = request.facts.as_mut().and_then(|facts| facts.data.as_mut()) else { return };
+
+    data.moved_folders = prepared.moved_folders;
+    data.replaced_paths = prepared.replaced_paths;
+    data.empty_paths = prepared.empty_paths;
+}

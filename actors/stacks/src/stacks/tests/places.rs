@@ -1,0 +1,67 @@
+//! Only the leader's plan decides on the record of a project, and on the facts of its pins and mounts.
+
+use protocol::swarm::ServicePlaces;
+
+use super::*;
+
+fn with_home(node_id: &str) -> ProjectRecord {
+    ProjectRecord { homes: [("a_web".into(), node_id.into())].into(), ..Default::default() }
+}
+
+fn pinned_request(rig: &mut StackRig, node_id: &str) -> DeployStackRequest {
+    let mut request = rig.request(CONTAINER);
+    request.services[0].spec.as_mut().unwrap().add_pin(node_id);
+    request
+}
+
+#[test]
+fn specs_that_were_finished_for_another_node_are_refused() {
+    let mut rig = StackRig::new();
+    let prepared = prepared_as(&pinned_request(&mut rig, "n2"), with_home("n2"));
+    let request = pinned_request(&mut rig, "n1");
+
+    let refusal = rig.submit_project(request, prepared, &admin()).unwrap_err().to_string();
+
+    assert!(refusal.ends_with("try again"), "{refusal}");
+}
+
+#[test]
+fn facts_of_a_client_give_way_to_those_of_the_plan() {
+    let mut rig = StackRig::new();
+    let mut request = pinned_request(&mut rig, "n1");
+    let prepared = prepared_as(&request, with_home("n1"));
+    let claimed = ServicePlaces { pinned_node_id: "n2".into(), ..Default::default() };
+    request.services[0].spec.as_mut().unwrap().set_places(claimed);
+
+    rig.submit_project(request, prepared, &admin()).unwrap();
+
+    let stack: Stack = rig.view.state(STACK).unwrap();
+    let stored = content::load(&rig.view, STACK, &stack.revisions[0]).unwrap();
+    assert_eq!(stored.services[0].spec.as_ref().unwrap().places().unwrap().pinned_node_id, "n1");
+    assert_eq!(rig.view.project(STACK).unwrap().homes["a_web"], "n1");
+}
+
+#[test]
+fn move_between_plan_and_commit_is_not_undone() {
+    let mut rig = StackRig::new();
+    let request = pinned_request(&mut rig, "n1");
+    let prepared = prepared_as(&request, with_home("n1"));
+    let submission = rig.plan_project(request, prepared, &admin()).unwrap();
+    rig.write(|tx, _| tx.put_project(STACK, &with_home("n2"))).unwrap();
+
+    let refusal = rig.write(|tx, _| submission.commit(tx)).unwrap_err().to_string();
+
+    assert!(refusal.ends_with("try again"), "{refusal}");
+    assert_eq!(rig.view.project(STACK).unwrap().homes["a_web"], "n2");
+}
+
+#[test]
+fn repetition_after_a_lost_answer_succeeds_whatever_the_plan_says_by_then() {
+    let mut rig = StackRig::new();
+    let request = pinned_request(&mut rig, "n1");
+    rig.submit_project(request.clone(), prepared_as(&request, with_home("n1")), &admin()).unwrap();
+
+    rig.submit_project(request, PreparedDeployment::default(), &admin()).unwrap();
+
+    assert_eq!(rig.view.project(STACK).unwrap().homes["a_web"], "n1");
+}

@@ -1,0 +1,106 @@
+//! Has the leader plan or store a deployment, a rollback or the command of a project.
+
+use std::mem;
+
+use futures_util::stream;
+use protocol::swarm::{
+    ChangeAnswer, ChangeRequest, DeployStackRequest, DeploymentChange, PrepareRequest,
+    change_request::Change, changes_client::ChangesClient,
+};
+use tonic::{Code, Status, transport::Channel};
+
+use crate::{Client, connect::ANSWER_BYTES_MAX};
+
+impl Client {
+    /// Returns what a change would do now. Writes nothing.
+    pub async fn plan_change(&self, change: Change) -> Result<ChangeAnswer, Status> {
+        let mut leader = self.changes();
+        let answers = Box::pin(leader.plan(stream::iter(split(change)))).await;
+        let mut answers = answers.map_err(explain)?.into_inner();
+
+        let mut answer = answers.message().await?.unwrap_or_default();
+        while let Some(next) = answers.message().await? {
+            let services = next.preparation.unwrap_or_default().services;
+            answer.preparation.get_or_insert_default().services.extend(services);
+        }
+        Ok(answer)
+    }
+
+    /// Stores a change, which the leader then carries out. The call can be repeated after a lost answer.
+    pub async fn submit_change(&self, change: Change) -> Result<ChangeAnswer, Status> {
+        let mut leader = self.changes();
+        let answer = Box::pin(leader.submit(stream::iter(split(change)))).await;
+
+        Ok(answer.map_err(explain)?.into_inner())
+    }
+
+    fn changes(&self) -> ChangesClient<Channel> {
+        ChangesClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+}
+
+/// Names the way out if a manager lacks these calls. A manager of release 0.6 does not pass them on to a newer leader.
+fn explain(status: Status) -> Status {
+    if status.code() != Code::Unimplemented {
+        return status;
+    }
+
+    Status::unimplemented(
+        "nothing was changed, because this manager or its leader runs an earlier swarmd, or Docker: upgrade this \
+         manager, and any other that does",
+    )
+}
+
+/// Gives each service a message of its own, so that a large stack does not exceed the size limit of one message.
+fn split(change: Change) -> Vec<ChangeRequest> {
+    let Change::Deployment(deployment) = change else {
+        return vec![ChangeRequest { change: Some(change) }];
+    };
+
+    let mut parts = Vec::new();
+    for project in deployment.project.into_iter().flat_map(split_project) {
+        parts.push(DeploymentChange { project: Some(project), finished: None });
+    }
+    for finished in deployment.finished.into_iter().flat_map(split_finished) {
+        parts.push(DeploymentChange { project: None, finished: Some(finished) });
+    }
+
+    let message = |part| ChangeRequest { change: Some(Change::Deployment(Box::new(part))) };
+    parts.into_iter().map(message).collect()
+}
+
+fn split_project(mut first: PrepareRequest) -> Vec<PrepareRequest> {
+    let selected = mem::take(&mut first.services);
+    let unselected = mem::take(&mut first.unselected_services);
+
+    let mut parts = vec![first];
+    for service in selected {
+        parts.push(PrepareRequest { services: vec![service], ..Default::default() });
+    }
+    for service in unselected {
+        parts.push(PrepareRequest { unselected_services: vec![service], ..Default::default() });
+    }
+    parts
+}
+
+fn split_finished(mut first: DeployStackRequest) -> Vec<DeployStackRequest> {
+    let services = mem::take(&mut first.services);
+
+    let mut parts = vec![first];
+    for service in services {
+        parts.push(DeployStackRequest { services: vec![service], ..Default::default() });
+    }
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn manager_without_the_call_is_to_be_upgraded() {
+        let status = explain(Status::unimplemented("this method is not known"));
+
+        assert!(status.message().contains("upgrade this manager"), "{status:?}");
+    }
+}
