@@ -62,6 +62,9 @@ pub(super) struct DeployOptions {
     /// Whether the deployment prepares a run. It then leaves standard output and the folders of running tasks alone.
     #[arg(skip)]
     pub(super) is_for_run: bool,
+    /// Whether only the files of a project are sent, for `restart`.
+    #[arg(skip)]
+    pub(super) is_for_restart: bool,
     /// Whether a detached deployment waits for the first containers of each service, as that of `up` does.
     #[arg(skip)]
     pub(super) awaits_first_starts: bool,

@@ -111,7 +111,7 @@ fn assign_ids(record: &mut ProjectRecord, earlier: [&ProjectRecord; 2], id_prefi
 }
 
 /// Completes the facts of the mounts that a spec has got for the bind mounts in its files. A file that has become a secret
-/// needs none, and neither does a path outside the project folder that has no place.
+/// needs none, and neither does a bind mount outside the project folder that has no place.
 fn link_mounts(spec: &mut ServiceSpec, record: &ProjectRecord) {
     let mut facts = spec.places().cloned().unwrap_or_default();
     let mounts = spec.container().map_or(&[][..], |container| &container.mounts);
@@ -121,7 +121,8 @@ fn link_mounts(spec: &mut ServiceSpec, record: &ProjectRecord) {
         let Some(mount) = mounts.iter().find(|mount| mount.target == target) else { continue };
         let place = record.places.get(&key).filter(|place| is_mount_of(mount, place));
 
-        if place.is_some() || key.starts_with("./") {
+        let is_volume = mount.r#type() != Type::Bind;
+        if is_volume || place.is_some() || key.starts_with("./") {
             let place_id = place.map(|place| place.id.clone()).unwrap_or_default();
             linked.push(PlacedMount { target, key, place_id });
         }

@@ -23,6 +23,7 @@ pub(super) fn request(
     request.ticket.clone_from(&stored.ticket);
     request.resets_places = options.mounts.reset_mounts;
     request.create = options.create;
+    request.is_for_restart = options.is_for_restart;
 
     let checkout = request.checkout.get_or_insert_default();
     checkout.origin = Some(local.origin.clone());

@@ -33,6 +33,9 @@ pub(super) async fn answer(
 ) -> Result<Preparation, Status> {
     let view = volumes.control.read().await?;
     let is_deployer = checked(author(&view, caller))?.is_deployer;
+    if !request.is_for_restart {
+        view.check_upgraded().map_err(Status::failed_precondition)?;
+    }
 
     let mut warnings = Vec::new();
     let asking = ask_nodes(volumes, &view, &request, is_deployer, &mut warnings);

@@ -60,10 +60,10 @@ impl StackRig {
     fn roll_out_with_home(&mut self, spec: ServiceSpec, home: &str) {
         let mut request = self.request(CONTAINER);
         request.services[0].spec = Some(spec);
-        let services = [("a_web".to_owned(), home.to_owned())].into();
-        request.places = Some(StackPlaces { services, ..Default::default() });
+        let homes = [("a_web".to_owned(), home.to_owned())].into();
+        let prepared = prepared_as(&request, ProjectRecord { homes, ..Default::default() });
 
-        self.submit(request, &admin()).unwrap();
+        self.submit_project(request, prepared, &admin()).unwrap();
         self.settle();
     }
 
@@ -157,8 +157,8 @@ fn stack_rollback_keeps_a_pin_that_a_restore_has_moved() {
     Arc::make_mut(&mut restored.spec).replace_node("lost", "spare");
     rig.write(|tx, _| tx.update(restored)).unwrap();
     let homes = [("a_web".to_owned(), "spare".to_owned())].into();
-    let places = StackPlaces { services: homes, ..Default::default() };
-    rig.write(|tx, _| tx.put_state(STACK, &places)).unwrap();
+    let places = ProjectRecord { homes, ..Default::default() };
+    rig.write(|tx, _| tx.put_project(STACK, &places)).unwrap();
     rig.roll_out(pinned("new", "spare"));
 
     rig.roll_back();

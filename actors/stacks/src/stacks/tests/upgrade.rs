@@ -34,6 +34,18 @@ fn rollback_of_a_project_is_refused() {
 }
 
 #[test]
+fn project_is_planned_for_a_restart_but_not_stored() {
+    let mut rig = rig_with_older_manager();
+    let mut request = rig.request(CONTAINER);
+    request.services[0].spec.as_mut().unwrap().edit_facts(|facts| facts.project = STACK.into());
+    let prepared = prepared_as(&request, ProjectRecord::default());
+
+    let submission = rig.plan_project(request, prepared, &admin()).unwrap();
+
+    assert!(rig.write(|tx, _| submission.commit(tx)).is_err());
+}
+
+#[test]
 fn plain_stack_is_deployed() {
     let mut rig = rig_with_older_manager();
     let request = rig.request(CONTAINER);

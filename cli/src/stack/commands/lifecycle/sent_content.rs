@@ -55,6 +55,7 @@ pub(super) async fn send(
         builds: BuildPolicy::Nothing,
         resolve_image: Some(ImageResolution::Never),
         is_named: files.has_project_name(),
+        is_for_restart: true,
         ..Default::default()
     };
     let staged = Box::pin(stage(&mut project.client, stack, &options)).await;

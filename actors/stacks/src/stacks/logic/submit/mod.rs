@@ -132,6 +132,9 @@ impl Submission {
             return Ok(());
         }
 
+        // The plan of a project needs no upgraded cluster, because `restart` asks for one too.
+        data_record::check_upgraded(tx, &self.name, self.plan.planner.specs().iter())?;
+
         // Another deployment may have been stored since this one was prepared.
         check_not_overtaken(tx, &stack, &self.ticket)?;
         if stack.ticket != self.previous_ticket {

@@ -17,7 +17,7 @@ use protocol::{
 use rand::RngCore;
 
 use super::{Submission, check_name, check_not_overtaken, is_stored, stored_or_empty};
-use crate::{control::Error, stacks::logic::rights};
+use crate::{control::Error, stacks::logic::{data_record, rights}};
 
 /// The parts of a record from which pins and mounts are planned.
 #[derive(PartialEq)]
@@ -59,6 +59,9 @@ impl Submission {
         now: Timestamp,
         random: &mut impl RngCore,
     ) -> Result<Self, Error> {
+        let specs = request.services.iter().filter_map(|service| service.spec.as_ref());
+        data_record::check_upgraded(view, &request.name, specs)?;
+
         for spec in request.services.iter_mut().filter_map(|service| service.spec.as_mut()) {
             forget_places(spec);
         }
