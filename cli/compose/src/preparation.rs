@@ -25,6 +25,7 @@ impl Stack {
             node_id: local_node.unwrap_or_default().to_owned(),
             sources: self.mount_sources(),
             unused_data_paths: self.unused_data_paths(folder),
+            ..Default::default()
         });
 
         PrepareRequest {

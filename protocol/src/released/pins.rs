@@ -2,7 +2,7 @@
 //!
 //! Users can write the same constraint. The generated pin follows all of theirs, and the places of its spec name its node.
 
-use crate::{constraint::node_required_by, swarm::StackPlaces, wire::ServiceSpec};
+use crate::{constraint::node_required_by, wire::ServiceSpec};
 
 fn pin_to(node_id: &str) -> String {
     format!("node.id=={node_id}")
@@ -64,23 +64,6 @@ impl ServiceSpec {
 
     fn constraints_mut(&mut self) -> &mut Vec<String> {
         &mut self.task.get_or_insert_default().placement.get_or_insert_default().constraints
-    }
-}
-
-impl StackPlaces {
-    /// Returns these places as the successor of the `stored` ones, with the nodes that services have left.
-    #[must_use]
-    pub fn succeeding(mut self, stored: &Self) -> Self {
-        self.former_nodes.clear();
-
-        for (service, node_id) in &self.services {
-            let left_now =
-                stored.services.get(service).filter(|old| !old.is_empty() && *old != node_id);
-            if let Some(former) = left_now.or(stored.former_nodes.get(service)) {
-                self.former_nodes.insert(service.clone(), former.clone());
-            }
-        }
-        self
     }
 }
 

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use project_plan::{data::record_after_removal, mounts::relocation};
+use project_plan::{data::record_after_removal, facts};
 use protocol::{
     project_path::volume_of,
     swarm::{FolderState, ProjectData, ProjectPath, ProjectRecord, Relocation, SentFolderRecord},
@@ -201,9 +201,10 @@ impl ModelCluster {
     /// Drains the manager with `--move-volumes`, unless the leader would refuse that.
     pub(super) fn move_to_worker(&mut self) {
         let deployed_spec = |name: &str| self.services.get(name).map(|service| &service.spec);
-        let paths = self.places.paths_on_node(PROJECT, MANAGER, &self.record, deployed_spec);
+        let mut record = ProjectRecord { data: Some(self.record.clone()), ..self.places.clone() };
+        let paths = facts::paths_on_node(PROJECT, MANAGER, &record, deployed_spec);
         let pinned = Vec::from_iter(
-            self.services.values().filter(|service| service.spec.pins().last() == Some(MANAGER)),
+            self.services.values().filter(|service| service.spec.pinned_node() == Some(MANAGER)),
         );
 
         let is_copied = |mount: &Mount| paths.iter().any(|path| path.provides(&mount.source));
@@ -227,13 +228,18 @@ impl ModelCluster {
             WORKER.clone_into(&mut volume.node_id);
         }
 
+        let mut id_count = 0;
+        facts::record_move(&mut record, &moved, || {
+            id_count += 1;
+            format!("{}-moved-{id_count}", self.time)
+        });
         for name in &moved.services {
             let service = self.services.get_mut(name).expect("it is deployed");
-            relocation::apply(&moved, &mut service.spec);
+            facts::follow_move(&mut service.spec, &moved, &record);
             service.task = None;
         }
-        relocation::record_places(&moved, &mut self.places);
-        relocation::record_data(&moved, &mut self.record);
+        self.record = record.data.take().unwrap_or_default();
+        self.places = record;
         self.start_waiting_tasks();
     }
 

@@ -17,7 +17,7 @@ pub(super) struct UsedPlaces {
 
 impl ModelCluster {
     pub(super) fn used_places(&self) -> UsedPlaces {
-        let direct = self.places.paths.iter().filter(|(_, place)| !place.is_volume());
+        let direct = self.places.places.iter().filter(|(_, place)| !place.is_volume());
 
         UsedPlaces {
             volume_nodes: self.volume_nodes(),
@@ -34,7 +34,7 @@ impl UsedPlaces {
         let of_volumes = volume_names(spec).filter_map(|name| self.volume_nodes.get(name));
         let mut nodes = BTreeSet::from_iter(of_volumes.map(String::as_str));
 
-        let places = self.folder_keys.iter().filter_map(|key| cluster.places.paths.get(key));
+        let places = self.folder_keys.iter().filter_map(|key| cluster.places.places.get(key));
         let folders = Vec::from_iter(places.map(|place| PathBuf::from(&place.path)));
         let is_earlier_folder = |source: &str| folders.iter().any(|path| path == Path::new(source));
         if spec.bind_mounts().any(|mount| is_earlier_folder(&mount.source)) {

@@ -17,7 +17,10 @@ use protocol::{
 use rand::RngCore;
 
 use super::{Submission, check_name, check_not_overtaken, is_stored, stored_or_empty};
-use crate::{control::Error, stacks::logic::{data_record, rights}};
+use crate::{
+    control::Error,
+    stacks::logic::{data_record, rights},
+};
 
 /// The parts of a record from which pins and mounts are planned.
 #[derive(PartialEq)]
