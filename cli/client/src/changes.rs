@@ -14,7 +14,7 @@ use crate::{Client, connect::ANSWER_BYTES_MAX};
 impl Client {
     /// Returns what a change would do now. Writes nothing.
     pub async fn plan_change(&self, change: Change) -> Result<ChangeAnswer, Status> {
-        let mut leader = self.changes();
+        let mut leader = self.changes_client();
         let answers = Box::pin(leader.plan(stream::iter(split(change)))).await;
         let mut answers = answers.map_err(explain)?.into_inner();
 
@@ -28,13 +28,13 @@ impl Client {
 
     /// Stores a change, which the leader then carries out. The call can be repeated after a lost answer.
     pub async fn submit_change(&self, change: Change) -> Result<ChangeAnswer, Status> {
-        let mut leader = self.changes();
+        let mut leader = self.changes_client();
         let answer = Box::pin(leader.submit(stream::iter(split(change)))).await;
 
         Ok(answer.map_err(explain)?.into_inner())
     }
 
-    fn changes(&self) -> ChangesClient<Channel> {
+    fn changes_client(&self) -> ChangesClient<Channel> {
         ChangesClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 }

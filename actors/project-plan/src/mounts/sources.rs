@@ -7,7 +7,7 @@ use std::{
 
 use protocol::{
     local_volume::is_system_path,
-    wire::{Mount, ServiceSpec, mount::Type},
+    wire::{Mount, ServiceSpec},
 };
 
 use super::{DeployedMounts, ProjectFolder};

@@ -28,7 +28,7 @@ impl MountPlanner<'_> {
             let Some(parent) = Path::new(source).parent() else { continue };
 
             let outer =
-                self.plan.fills.iter().find(|(_, folder)| parent.starts_with(&folder.source));
+                self.plan.folders.iter().find(|(_, folder)| parent.starts_with(&folder.source));
             if let Some((volume, _)) = outer
                 && !self.parts.contains(source)
             {
@@ -43,9 +43,10 @@ impl MountPlanner<'_> {
 
     /// Warns of read-only sources that follow this checkout, while the writable folder around them stays in another.
     pub(super) fn find_sources_apart_from_their_data(&mut self) {
-        for source in self.plan.followed_sources.values().flatten() {
-            let source_text = source.display().to_string();
-            let resolved = Path::new(&self.project.files[&source_text].resolved);
+        let services = self.plan.direct_mounts.iter();
+        for source_text in services.flat_map(|service| &service.read_only_sources) {
+            let source = Path::new(source_text);
+            let resolved = Path::new(&self.project.files[source_text].resolved);
 
             for (outer, outer_key) in &self.sources.keys {
                 let Some(place) = self.plan.record.places.get(outer_key) else { continue };
@@ -55,7 +56,7 @@ impl MountPlanner<'_> {
                 if is_inside && is_apart {
                     let message = format!(
                         "{} is mounted from this project folder, but {outer_key} stays in {}",
-                        self.sources.keys[&source_text], place.path
+                        self.sources.keys[source_text], place.path
                     );
                     let remedy =
                         format!("to read what tasks write there, mount {outer_key} itself");
@@ -100,13 +101,12 @@ impl MountPlanner<'_> {
     /// case is ignored, as on macOS.
     pub(super) fn find_folders_with_two_names(&mut self) {
         // A deployed name comes first, so that the remedy keeps its data.
-        let mut folders = Vec::from_iter(self.plan.fills.values());
+        let mut folders = Vec::from_iter(self.plan.folders.values());
         folders.sort_by_key(|folder| self.is_new_source(&folder.key));
 
         let mut keys_by_real_path = BTreeMap::new();
         for folder in folders {
-            let source = folder.source.display().to_string();
-            let Some(facts) = self.project.files.get(&source) else { continue };
+            let Some(facts) = self.project.files.get(&folder.source) else { continue };
 
             let key = &folder.key;
             let first_key = *keys_by_real_path.entry(&facts.resolved).or_insert(key);

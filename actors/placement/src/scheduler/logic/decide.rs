@@ -197,7 +197,7 @@ impl SchedulerState {
                     return slice
                         .push(self.assign(kind, index, id, waiting, volumes.into()), weight);
                 }
-                Err(unmatched) => Sentence::new(StatusReason::NoVolume, &unmatched.source),
+                Err(unmatched) => Sentence::new(StatusReason::NoVolume, unmatched.source),
             },
         };
         if let Some(reason) = self.queue.tell_preassigned(&task, reason) {
