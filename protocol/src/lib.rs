@@ -42,7 +42,6 @@ pub mod public_address;
 pub mod raftpb;
 pub mod reason;
 pub mod release;
-mod released;
 pub mod remedy;
 pub mod restart_policy;
 pub mod restarts;

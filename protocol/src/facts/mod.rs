@@ -2,12 +2,15 @@
 //!
 //! They are the fields of [`ComposeService`]. A spec has them, and each task has the copy from its creation. All
 //! decisions read them through `facts()`, and all changes go through `edit_facts()`, which also writes their labels.
+//! The pin and the volumes of paths are here too. Stored specs have their forms, so these never change.
 
 mod admission;
 mod fresh_start;
 pub mod labels;
 mod of_spec;
 mod of_task;
+mod path_volumes;
+mod pins;
 mod places;
 mod stopped;
 #[cfg(test)]

@@ -36,7 +36,7 @@ const LABELS: [(&str, &str); 15] = [
 
 /// The other encodings, each with the only file or folder that may contain it.
 const OTHER_ENCODINGS: [(&str, &str); 7] = [
-    ("\"node.id==", "protocol/src/released/"),
+    ("\"node.id==", "protocol/src/facts/pins.rs"),
     ("\"swarm.sent-", "protocol/src/sent_file.rs"),
     ("\"swarmctl.container-name", CONTAINER_LABELS_FILE),
     ("\"swarmctl.expose", CONTAINER_LABELS_FILE),

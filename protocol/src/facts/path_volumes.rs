@@ -1,14 +1,12 @@
 //! Recognises the mounts of volumes that stand for a folder or a file of a project. It needs no record, so
 //! a node can do that too.
 
+use super::labels::NAMESPACE_LABEL;
 use crate::{
     local_volume::is_name,
     swarm::ServicePlaces,
     wire::{Mount, TaskSpec, mount::Type},
 };
-
-/// The only label of such a volume. It has the name of the project.
-const PROJECT_LABEL: &str = "com.docker.stack.namespace";
 
 /// The label in which Compose keeps the key of a named volume.
 const COMPOSE_KEY_LABEL: &str = "com.docker.compose.volume";
@@ -34,7 +32,7 @@ impl Mount {
     /// image.
     pub fn stands_for_project_path(&self) -> bool {
         let Some(options) = &self.volume_options else { return false };
-        let Some(project) = options.labels.get(PROJECT_LABEL) else { return false };
+        let Some(project) = options.labels.get(NAMESPACE_LABEL) else { return false };
 
         let has_generated_options =
             options.nocopy && options.driver_config.is_none() && options.labels.len() == 1;
@@ -68,7 +66,7 @@ mod tests {
     use crate::{project_path::volume_of, wire::mount::VolumeOptions};
 
     fn mount_in_shop(name: &str) -> Mount {
-        let labels = [(PROJECT_LABEL.to_owned(), "shop".to_owned())].into();
+        let labels = [(NAMESPACE_LABEL.to_owned(), "shop".to_owned())].into();
         Mount {
             r#type: Type::Volume.into(),
             source: name.to_owned(),
