@@ -23,7 +23,7 @@ pub fn named_image(spec: &ServiceSpec) -> Option<&String> {
 pub fn updated(running: &ServiceSpec, mut wanted: ServiceSpec) -> Option<ServiceSpec> {
     inherit(running, &mut wanted);
     postpone_compose_labels(running, &mut wanted);
-    postpone_hook_volumes(running, &mut wanted);
+    postpone_hook_settings(running, &mut wanted);
     postpone_default_restart(running, &mut wanted);
     if *running == wanted {
         return None;
@@ -92,11 +92,10 @@ fn postpone_compose_labels(running: &ServiceSpec, wanted: &mut ServiceSpec) {
     }
 }
 
-/// Leaves a change of the volumes that a hook shares to its next run, because every update of a job runs it.
-fn postpone_hook_volumes(running: &ServiceSpec, wanted: &mut ServiceSpec) {
+/// Leaves a change of the settings of a hook, such as its shared volumes, to its next run. Every update of a job runs it.
+fn postpone_hook_settings(running: &ServiceSpec, wanted: &mut ServiceSpec) {
     if wanted.hook_owner().is_some() && has_same_tasks(running, wanted) {
-        let present = running.facts().hook_volumes.clone();
-        wanted.compose.get_or_insert_default().hook_volumes = present;
+        wanted.compose.get_or_insert_default().copy_settings_from(&running.facts());
         unset_empty(&mut wanted.compose);
     }
 }
@@ -234,6 +233,17 @@ mod tests {
 
         assert_eq!(updated(&labelled, recorded.clone()), None);
         assert_eq!(updated(&recorded, labelled), None);
+    }
+
+    #[test]
+    fn changed_setting_does_not_run_a_hook() {
+        let mut deployed = ServiceSpec { task: Some(TaskSpec::default()), ..Default::default() };
+        deployed.edit_facts(|facts| facts.hook_owner = "db".into());
+
+        let mut wanted = deployed.clone();
+        wanted.edit_facts(|facts| facts.stops_for_backup = true);
+
+        assert_eq!(updated(&deployed, wanted), None);
     }
 
     #[test]
