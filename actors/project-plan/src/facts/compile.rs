@@ -43,7 +43,14 @@ fn follow_project_folders(spec: &mut ServiceSpec, record: &ProjectRecord) {
 fn has_followed_all_moves(spec: &ServiceSpec, record: &ProjectRecord) -> bool {
     let is_at_home = spec.pinned_node() == record.homes.get(spec.name()).map(String::as_str);
 
-    is_at_home && !past_moves(record).iter().any(|moved| mounts_data_of(moved, spec))
+    is_at_home && !past_moves(record).iter().any(|moved| sees_original(moved, spec))
+}
+
+/// Whether a spec sees the original of data that has moved, directly or through a read-only folder around it.
+fn sees_original(moved: &Relocation, spec: &ServiceSpec) -> bool {
+    let Some(container) = spec.container() else { return false };
+
+    mounts_data_of(moved, spec) || !nested_data(&moved.paths, &container.mounts).is_empty()
 }
 
 /// Gives a spec the new home, and the volumes that its paths have become, if a move concerns it. The spec must have its

@@ -64,7 +64,7 @@ pub fn lift_mounts(
         } else if path_volumes.contains(&mount) {
             placed.push(lift_volume(mount, record));
         } else if mount.r#type() == Type::Bind {
-            placed.extend(lift_bind_mount(mount, record));
+            placed.extend(lift_bind_mount(mount, spec, record));
         }
     }
 
@@ -74,13 +74,22 @@ pub fn lift_mounts(
 
 /// The record has only the paths with data. Any other source counts as a path of the project if it lies in a folder from
 /// which the project was deployed.
-fn lift_bind_mount(mount: &Mount, record: &ProjectRecord) -> Option<PlacedMount> {
+fn lift_bind_mount(
+    mount: &Mount,
+    spec: &ServiceSpec,
+    record: &ProjectRecord,
+) -> Option<PlacedMount> {
     let source = Path::new(&mount.source);
     let target = mount.target.clone();
 
     let mut places = record.places.iter().filter(|(_, place)| !place.path.is_empty());
     if let Some((key, place)) = places.find(|(_, place)| Path::new(&place.path) == source) {
-        return Some(PlacedMount { target, key: key.clone(), place_id: place.id.clone() });
+        // The same path on another node has other data, which the spec must not follow.
+        let is_on_other_node = !place.node_id.is_empty()
+            && spec.required_node().is_some_and(|node_id| node_id != place.node_id);
+        let place_id = if is_on_other_node { String::new() } else { place.id.clone() };
+
+        return Some(PlacedMount { target, key: key.clone(), place_id });
     }
 
     let folders = project_folders(record);

@@ -157,6 +157,29 @@ fn service_that_has_returned_does_not_repeat_its_moves() {
 }
 
 #[test]
+fn reader_of_an_outer_folder_gets_the_moved_data_after_a_return() {
+    let mut record = record();
+    let mounts = vec![bind("/shop/pg", "/pg", false), bind("/shop", "/all", true)];
+    let writer = released_spec(mounts);
+    move_service(&mut record, &writer, "a", "b");
+    let moved = compiled(writer, &record);
+    move_service(&mut record, &moved, "b", "a");
+
+    let reader = compiled(released_spec(vec![bind("/shop", "/all", true)]), &record);
+
+    assert_eq!(reader.constraints(), ["node.id==a"]);
+    assert!(sources(&reader).contains(&volume_of("shop", "./pg")));
+}
+
+#[test]
+fn same_path_on_another_node_is_another_place() {
+    let mut record = record();
+    record.places.get_mut("./pg").unwrap().node_id = "b".into();
+
+    assert_eq!(lift(&database(), DB, &record).mounts[1], fact("/pg", "./pg", ""));
+}
+
+#[test]
 fn move_leaves_a_constraint_of_the_user() {
     let mut spec = released_spec(Vec::new());
     spec.set_places(Default::default());
