@@ -40,7 +40,8 @@ fn protected_preview() -> Finding {
         .with_remedy("deploy previews with `x-swarm: {protect: false}` in a further compose file")
 }
 
-/// Plans the change that gives some services the `wanted` specs. No `staying` service is taken for a renamed one.
+/// Returns the record of a project's data after some services get the `wanted` specs, and findings about the data that
+/// they leave behind. The `staying` services remain deployed, so no new service counts as one of them under another name.
 pub fn plan_data(
     wanted: &[&ServiceSpec],
     staying: &[String],
@@ -61,7 +62,8 @@ pub fn plan_data(
         DataPlan { record: next_record(&before, &services, &left), ..Default::default() };
     plan.record.is_protected = facts.protects.unwrap_or(before.is_protected);
     plan.record.service_files.extend(facts.service_files.clone());
-    if facts.origin.is_some() && !(facts.keeps_origin && before.origin.is_some()) {
+    let keeps_recorded_origin = facts.keeps_origin && before.origin.is_some();
+    if facts.origin.is_some() && !keeps_recorded_origin {
         plan.record.origin.clone_from(&facts.origin);
     }
     if facts.resets_mounts {
@@ -69,12 +71,12 @@ pub fn plan_data(
     }
     claim_new_volumes(&mut plan.record, &facts.external_volumes, cluster);
 
-    // Another folder may have taken the path of one that has moved.
+    // Forget the move of a folder once a service writes to its earlier path, because another folder is there now.
     plan.record
         .moved_folders
-        .retain(|earlier, _| !services.iter().any(|one| one.writes_below(earlier)));
+        .retain(|earlier, _| !services.iter().any(|service| service.writes_below(earlier)));
 
-    plan.findings.extend(left.iter().map(|one| one.judged(facts, cluster)));
+    plan.findings.extend(left.iter().map(|data| data.judged(facts, cluster)));
     origin::check(&mut plan, facts, cluster);
     if facts.is_disposable && plan.record.is_protected {
         plan.findings.push(protected_preview());

@@ -37,10 +37,11 @@ fn check_namesake(
     origin: &ProjectOrigin,
     cluster: &DataSnapshot,
 ) {
-    // Two copies of a template also share the `name:` in its files.
-    let Some(last) = cluster.record.origin.as_ref().filter(|_| !facts.is_named_by_caller) else {
+    // Only a name from the caller confirms the project. Two copies of a template share the `name:` in their files.
+    if facts.is_named_by_caller {
         return;
-    };
+    }
+    let Some(last) = &cluster.record.origin else { return };
 
     let are_remotes_known = !last.remote_hash.is_empty() && !origin.remote_hash.is_empty();
     let source = if are_remotes_known && last.remote_hash != origin.remote_hash {
@@ -64,7 +65,8 @@ fn check_namesake(
     plan.findings.push(finding.as_harm());
 }
 
-/// Deals with a new project whose folder has had another project.
+/// Reports what a new project risks if its folder was deployed under another name: both projects may write to the same
+/// files, and the new one starts without the volumes of the earlier one.
 fn check_predecessor(
     plan: &mut DataPlan,
     facts: &DataFacts,
@@ -73,18 +75,19 @@ fn check_predecessor(
 ) {
     let folder = |origin: &Option<ProjectOrigin>| origin.clone().unwrap_or_default().folder;
     let has_moved = folder(&earlier.record.origin) != folder(&facts.origin);
-    let is_in_doubt = has_moved && facts.is_named_after_folder;
+    let is_named_after_new_folder = has_moved && facts.is_named_after_folder;
+    let name = &earlier.name;
 
     let writes_to_folder = |record: &ProjectData| {
         let project_folder = folder(&record.origin);
-        record.uses.iter().any(|one| Path::new(&one.location).starts_with(&project_folder))
+        record
+            .uses
+            .iter()
+            .any(|data_use| Path::new(&data_use.location).starts_with(&project_folder))
     };
-    if is_in_doubt
-        && earlier.is_deployed
-        && writes_to_folder(&earlier.record)
-        && writes_to_folder(&plan.record)
-    {
-        let name = &earlier.name;
+    let do_both_write =
+        earlier.is_deployed && writes_to_folder(&earlier.record) && writes_to_folder(&plan.record);
+    if is_named_after_new_folder && do_both_write {
         let message =
             format!("this folder was the project {name}, which still writes to its files");
         let remedy = format!(
@@ -101,7 +104,6 @@ fn check_predecessor(
         return;
     }
 
-    let name = &earlier.name;
     for new in &plan.record.uses {
         let Some(old) = counterpart(new, earlier, cluster) else { continue };
 
@@ -109,7 +111,7 @@ fn check_predecessor(
             "{} starts empty, and the project {name} of this folder has its data in volume {}",
             new.target, old.location
         );
-        let may_be_renamed = is_in_doubt || may_replace(facts, earlier);
+        let may_be_renamed = is_named_after_new_folder || may_replace(facts, earlier);
         plan.findings.push(empty_start(new, statement, name, may_be_renamed, facts));
     }
 }
@@ -139,7 +141,7 @@ fn empty_start(
     ))
 }
 
-/// Deals with a new project whose repository has had another project, which is removed.
+/// Reports each path at which a new project lacks the data of a removed project from another clone of its repository.
 fn check_other_clone(
     plan: &mut DataPlan,
     facts: &DataFacts,
@@ -160,10 +162,8 @@ fn check_other_clone(
 
         let has_same_data =
             old.location == new.location && !facts.replaced_paths.contains(&new.location);
-        if has_same_data
-            || !has_data(old, cluster)
-            || cluster.bound_volumes.contains_key(&new.location)
-        {
+        let has_own_data = cluster.bound_volumes.contains_key(&new.location);
+        if has_same_data || has_own_data || !has_data(old, cluster) {
             continue;
         }
 

@@ -59,7 +59,8 @@ impl MountPlanner<'_> {
             node.fitness_for(spec) > Fitness::Unsuited
                 && (has_networks(node) || self.has_volumes(spec, node))
         };
-        let preference = |node: &&Node| {
+        // The lowest rank wins. `false` sorts before `true`, and each entry outweighs all later ones.
+        let rank = |node: &&Node| {
             let id = Some(node.id.as_str());
             let shortcomings = [
                 !self.has_volumes(spec, node),
@@ -68,10 +69,11 @@ impl MountPlanner<'_> {
                 !node.gets_tasks_now(),
                 id != self.present_node(spec),
             ];
-            (shortcomings, self.other_members_on(spec, node), id != self.cluster.local_node)
+            let is_remote = id != self.cluster.local_node;
+            (shortcomings, self.other_members_on(spec, node), is_remote)
         };
 
-        match self.cluster.nodes.iter().filter(is_suited).min_by_key(preference) {
+        match self.cluster.nodes.iter().filter(is_suited).min_by_key(rank) {
             Some(node) => Ok(node.id.clone()),
             None => {
                 let names = Vec::from_iter(networks.iter().map(|network| network.name));

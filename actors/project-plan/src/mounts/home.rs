@@ -96,7 +96,7 @@ impl MountPlanner<'_> {
         let is_deployed_without_home =
             self.has_records(spec) && !needs_node && !has_port_address(spec);
         match self.judge_needs(spec) {
-            // A pin would replace its tasks for nothing.
+            // The service already runs on the right node, and a new constraint would only replace its tasks.
             NeedsVerdict::Stays(_) if is_deployed_without_home => return Ok(None),
             NeedsVerdict::Stays(node) | NeedsVerdict::GoesTo(node) => {
                 return Ok(Some(node.id.clone()));
@@ -104,26 +104,35 @@ impl MountPlanner<'_> {
             NeedsVerdict::NoChoice => {}
         }
 
-        let node_of_volumes = self.node_of_volumes(spec);
-        if needs_node && let Some(node_id) = node_of_volumes {
-            return Ok(Some(node_id.to_owned()));
-        }
+        if needs_node { self.required_home(spec).map(Some) } else { Ok(self.optional_home(spec)) }
+    }
 
-        if let Some(local) = self.cluster.local_node.filter(|local| self.is_allowed_on(spec, local))
+    /// Chooses the node for a service that must stay on one node. Its data decides first.
+    fn required_home(&self, spec: &ServiceSpec) -> Result<String, String> {
+        let preferred = self
+            .node_of_volumes(spec)
+            .or_else(|| self.allowed_local_node(spec))
+            .or_else(|| self.owner_of_port_address(spec));
+
+        preferred.map_or_else(|| self.oldest_node_for(spec), |node_id| Ok(node_id.to_owned()))
+    }
+
+    /// Chooses the node for a service that could do without one. A new service runs beside the project's folder, so that
+    /// its files need not be sent, unless its volumes are elsewhere or it is a member of a group.
+    fn optional_home(&self, spec: &ServiceSpec) -> Option<String> {
+        if let Some(local) = self.allowed_local_node(spec)
+            && !self.has_records(spec)
+            && self.node_of_volumes(spec).is_none_or(|node_id| node_id == local)
+            && group_of(spec).is_none()
         {
-            // A service whose volumes are elsewhere gets its files as from another machine.
-            let has_volumes_elsewhere = node_of_volumes.is_some_and(|node_id| node_id != local);
-            let is_free =
-                !self.has_records(spec) && !has_volumes_elsewhere && group_of(spec).is_none();
-            if needs_node || is_free {
-                return Ok(Some(local.to_owned()));
-            }
+            return Some(local.to_owned());
         }
+        self.owner_of_port_address(spec).map(str::to_owned)
+    }
 
-        if let Some(owner) = self.owner_of_port_address(spec) {
-            return Ok(Some(owner.id.clone()));
-        }
-        if needs_node { self.oldest_node_for(spec).map(Some) } else { Ok(None) }
+    /// Returns the node that has the project's folder, if the service may run there.
+    fn allowed_local_node(&self, spec: &ServiceSpec) -> Option<&str> {
+        self.cluster.local_node.filter(|local| self.is_allowed_on(spec, local))
     }
 
     /// Returns the node that earlier deployments have recorded for a service or its mounts. Fails if there are two.
@@ -260,9 +269,9 @@ impl MountPlanner<'_> {
     }
 
     /// Returns the node that has the address of one of a service's ports.
-    fn owner_of_port_address(&self, spec: &ServiceSpec) -> Option<&Node> {
+    fn owner_of_port_address(&self, spec: &ServiceSpec) -> Option<&str> {
         let owner_of = |address| self.cluster.nodes.iter().find(|node| has_address(node, address));
-        port_addresses(spec).into_iter().find_map(owner_of)
+        port_addresses(spec).into_iter().find_map(owner_of).map(|node| node.id.as_str())
     }
 
     fn oldest_node_for(&self, spec: &ServiceSpec) -> Result<String, String> {

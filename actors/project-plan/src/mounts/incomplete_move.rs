@@ -60,15 +60,15 @@ impl IncompleteMove {
         }
 
         // The node protects a path that it has recorded.
-        let is_recorded = states.get(present) != Some(&FolderState::Unrecorded);
+        if states.get(present) != Some(&FolderState::Unrecorded) {
+            return None;
+        }
+
         let had_no_data = match earlier_state {
             FolderState::Unrecorded | FolderState::DeletedEmpty => true,
             FolderState::Intact => lacks_files(checkout, earlier),
             FolderState::Replaced | FolderState::Emptied | FolderState::Deleted => false,
         };
-        if is_recorded {
-            return None;
-        }
         if had_no_data {
             return Some(Self::NotUsedYet);
         }

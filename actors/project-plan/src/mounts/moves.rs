@@ -74,7 +74,8 @@ impl FolderHistory {
 }
 
 impl PathChanges {
-    /// Lets the places on the node of a checkout follow their folder, and finds those that are gone.
+    /// Updates the recorded paths on the node of a checkout if their project folder has moved. Returns those moves, and the
+    /// paths that the client has found empty, missing or replaced.
     pub fn follow(record: &mut ProjectRecord, checkout: &ProjectCheckout) -> Self {
         let origin = &checkout.origin.clone().unwrap_or_default();
         let mut changes = Self::default();
@@ -97,10 +98,9 @@ impl PathChanges {
                 changes.empty_paths.push(path.clone());
             }
 
-            let is_missing = found.is_missing;
-            if is_missing && is_of_other_checkout(key, place, origin) {
+            if found.is_missing && is_of_other_checkout(key, place, origin) {
                 changes.lost_paths.insert(key.clone(), path);
-            } else if is_missing {
+            } else if found.is_missing {
                 changes.deleted_paths.push(path);
             } else if history == FolderHistory::Replaced {
                 changes.replaced_paths.push(path);

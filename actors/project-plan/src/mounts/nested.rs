@@ -12,17 +12,19 @@ use protocol::{
 use super::{FileKind, MountPlanner, home::is_global};
 
 impl MountPlanner<'_> {
-    /// Also mounts each written folder inside the read-only folders of a service, if its data is not in this checkout.
+    /// Adds mounts so that a service sees live data inside its read-only folders. If it reads `./site`, and the data of
+    /// `./site/uploads` is not in this checkout, it gets a mount for `./site/uploads` too.
     pub(super) fn add_nested_data(&mut self, spec: &mut ServiceSpec) {
         let is_only_read =
             |mount: &&Mount| !self.sources.is_of_node(mount) && !self.sources.is_writable(mount);
 
         for outer in Vec::from_iter(spec.bind_mounts().filter(is_only_read).cloned()) {
-            // A mount in between is meant to hide the data.
-            let mut nested = self.data_inside(&outer);
-            nested.retain(|inner| {
+            // If the user has mounted something else between the two folders, that is meant to hide the data.
+            let is_directly_inside = |inner: &Mount| {
                 spec.task.as_ref().and_then(|task| task.mount_around(&inner.target)) == Some(&outer)
-            });
+            };
+            let mut nested = self.data_inside(&outer);
+            nested.retain(is_directly_inside);
             let Some(first) = nested.first() else { continue };
 
             if !self.can_run_beside(spec, &nested) {

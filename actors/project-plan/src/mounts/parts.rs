@@ -12,7 +12,8 @@ use protocol::{
 use super::{FileKind, MountPlanner};
 
 impl MountPlanner<'_> {
-    /// Returns the key of the folder of whose volume a source without a place becomes a part.
+    /// Decides whether a source without a recorded place is mounted from the volume of a folder around it, as `./data/logs`
+    /// from the volume of `./data`. If so, returns the key of that folder.
     pub(super) fn outer_volume(
         &self,
         mount: &Mount,
@@ -31,17 +32,19 @@ impl MountPlanner<'_> {
         let deployed =
             self.cluster.deployed.get(spec.name()).filter(|_| !self.cluster.resets_places);
         let mut deployed_mounts = deployed.iter().flat_map(|service| &service.mounts);
-        if deployed_mounts.any(|old| old.source == volume && old.target == mount.target) {
+        let is_part_already =
+            deployed_mounts.any(|old| old.source == volume && old.target == mount.target);
+        if is_part_already {
             return Some(key.to_owned());
         }
 
         // A deployed reader keeps its copy, because an unchanged deployment replaces no task.
         let has_copy = deployed.is_some() && self.has_deployed_copy(spec, mount, None);
-        let is_new = !has_copy || self.sources.is_writable(mount);
+        let keeps_copy = has_copy && !self.sources.is_writable(mount);
         let is_possible = !self.is_local(home)
             && (is_file || self.all_nodes_mount_inner_folders(spec))
             && self.can_run_beside(spec, slice::from_ref(&outer));
-        (is_new && is_possible).then(|| key.to_owned())
+        (is_possible && !keeps_copy).then(|| key.to_owned())
     }
 
     /// Returns a mount of the innermost writable folder around a source that has a volume of its own.

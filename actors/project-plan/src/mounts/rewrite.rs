@@ -52,6 +52,7 @@ impl MountPlanner<'_> {
         let reason = self.reason_for_home(spec);
         self.find_unmet_needs(spec, home.as_deref());
 
+        // An empty ID records that any node will do.
         self.plan.record.homes.insert(name.clone(), home.clone().unwrap_or_default());
         if self.is_local(home.as_deref()) {
             self.note_followed_sources(spec);
@@ -63,15 +64,7 @@ impl MountPlanner<'_> {
         self.replace_bind_mounts(spec, home.as_deref())?;
 
         let Some(home) = home else {
-            let node = match self.node_of_volumes(spec) {
-                Some(node_id) => format!("{}, which has its data", self.node_name(node_id)),
-                None => "the node that runs it".to_owned(),
-            };
-            for PortAddress { port, address, .. } in container(spec).instructions().port_addresses()
-            {
-                let statement = format!("port {port} listens on {address} of {node}");
-                self.findings.push(FindingCode::PortAddress.of_service(&name, statement));
-            }
+            self.report_port_addresses(spec);
             return Ok(());
         };
 
@@ -83,6 +76,20 @@ impl MountPlanner<'_> {
 
         spec.add_pin(&home);
         Ok(())
+    }
+
+    /// Tells the user where the ports of a service without a home listen.
+    fn report_port_addresses(&mut self, spec: &mut ServiceSpec) {
+        let name = spec.name().to_owned();
+        let node = match self.node_of_volumes(spec) {
+            Some(node_id) => format!("{}, which has its data", self.node_name(node_id)),
+            None => "the node that runs it".to_owned(),
+        };
+
+        for PortAddress { port, address, .. } in container(spec).instructions().port_addresses() {
+            let statement = format!("port {port} listens on {address} of {node}");
+            self.findings.push(FindingCode::PortAddress.of_service(&name, statement));
+        }
     }
 
     /// Replaces the bind mounts of a service where they stand, and notes the key of each.
@@ -190,29 +197,36 @@ impl MountPlanner<'_> {
         paths.insert(self.sources.key(mount).to_owned(), place);
     }
 
-    /// Decides what stands for the source of a mount.
+    /// Decides whether a bind mount becomes a path of a node, a volume or a secret. The place that an earlier deployment
+    /// has recorded comes first, because the data is there.
     fn replacement(
         &mut self,
         mount: &Mount,
         spec: &ServiceSpec,
         home: Option<&str>,
     ) -> Result<Replacement, String> {
-        match self.recorded_place(mount).cloned() {
-            // A move has made a volume of this file, which the user now wants to be sent.
-            Some(place) if place.is_file && self.declared.source.contains(&mount.source) => {}
-            Some(place) if place.path.is_empty() => return Ok(Replacement::Volume(place)),
-            Some(place) if self.has_writer(mount, &place) => return Ok(Replacement::Path(place)),
-            Some(place) => {
-                return Ok(Replacement::Path(self.place_without_writer(
-                    mount,
-                    place,
-                    spec.name(),
-                    home,
-                )));
-            }
-            None => {}
-        }
+        // `volume move` may have made a volume of a file. If the user now declares it as source, it is sent again.
+        let is_source_again =
+            |place: &MountPlace| place.is_file && self.declared.source.contains(&mount.source);
+        let recorded = self.recorded_place(mount).filter(|place| !is_source_again(place)).cloned();
 
+        match recorded {
+            None => self.first_replacement(mount, spec, home),
+            Some(place) if place.path.is_empty() => Ok(Replacement::Volume(place)),
+            Some(place) if self.has_writer(mount, &place) => Ok(Replacement::Path(place)),
+            Some(place) => {
+                Ok(Replacement::Path(self.place_without_writer(mount, place, spec.name(), home)))
+            }
+        }
+    }
+
+    /// Decides what a bind mount without a recorded place becomes.
+    fn first_replacement(
+        &self,
+        mount: &Mount,
+        spec: &ServiceSpec,
+        home: Option<&str>,
+    ) -> Result<Replacement, String> {
         if let Some(part_of) = self.outer_volume(mount, spec, home) {
             return Ok(Replacement::Volume(MountPlace { part_of, ..Default::default() }));
         }
@@ -232,6 +246,7 @@ impl MountPlanner<'_> {
             }));
         }
 
+        // The tasks run on another machine, so data becomes a volume, and all else is sent as a secret.
         let may_be_absent = mount.bind_options.is_some_and(|options| options.createmountpoint);
         match file.kind {
             FileKind::Absent if may_be_absent => Ok(Replacement::Volume(MountPlace::default())),
@@ -288,7 +303,7 @@ impl MountPlanner<'_> {
         [&mount.source, resolved].into_iter().any(|source| Path::new(source) == Path::new(path))
     }
 
-    /// Mounts a path of a node.
+    /// Mounts a path of a node, and tells the user if that path may not have the files that they expect.
     fn mount_path(
         &mut self,
         mount: Mount,
@@ -314,6 +329,7 @@ impl MountPlanner<'_> {
             self.findings.push(FindingCode::NodePath.of_service(name, statement));
         }
 
+        // Another project may have moved its data from this path into a volume.
         let is_original =
             |moved: &&ProjectPath| home == Some(&moved.node_id) && moved.provides(&path);
         if let Some(moved) = self.facts.moved_paths.iter().find(is_original) {
@@ -329,7 +345,7 @@ impl MountPlanner<'_> {
         container(spec).mounts.push(Mount { source: path, ..mount });
     }
 
-    /// Mounts the volume that has a source, and plans to fill it.
+    /// Replaces a bind mount by its volume, or by a part of an outer folder's volume, and plans the upload that fills it.
     fn mount_volume(
         &mut self,
         mount: Mount,
@@ -341,8 +357,8 @@ impl MountPlanner<'_> {
         let key = if is_part { &place.part_of } else { own_key };
         let volume = volume_of(self.project.stack, key);
 
-        let is_data_file = self.kind_of(&mount) == Some(FileKind::Other)
-            && self.declared.data.contains(&mount.source);
+        let is_declared_data = self.declared.data.contains(&mount.source);
+        let is_data_file = is_declared_data && self.kind_of(&mount) == Some(FileKind::Other);
         if is_data_file && place.is_folder_with_own_volume() {
             return Err(format!(
                 "{key} was first deployed as a folder: give the file another name, and mount that"
@@ -366,7 +382,8 @@ impl MountPlanner<'_> {
             self.plan.folders.insert(volume, upload);
         }
 
-        if (place.is_file || source.is_none()) && !self.declared.data.contains(&mount.source) {
+        let ignores_local_changes = place.is_file || source.is_none();
+        if ignores_local_changes && !is_declared_data {
             let statement = format!("{own_key} counts as data, so its local changes are not sent");
             let way_to_send =
                 if place.is_file { "as `source`".to_owned() } else { format!("mount {key} again") };

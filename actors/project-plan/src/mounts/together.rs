@@ -4,8 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
-    docker_api::is_engine_socket, finding::FindingCode, fitness::Fitness, swarm::ProjectRecord,
-    wire::ServiceSpec,
+    docker_api::is_engine_socket,
+    finding::FindingCode,
+    fitness::Fitness,
+    swarm::ProjectRecord,
+    wire::{Node, ServiceSpec},
 };
 
 use super::{MountPlanner, RESET_ADVICE};
@@ -119,12 +122,14 @@ impl MountPlanner<'_> {
             return self.home_for_engine_networks(member);
         }
 
-        let nodes = self.cluster.nodes.iter();
-        let suitable = nodes.filter(|node| {
+        let suits_all = |node: &&Node| {
             group.iter().all(|member| node.fitness_for(member) == Fitness::StartsNow)
-        });
-        // Among equal keys, the first and so the oldest node wins.
-        match suitable.min_by_key(|node| Some(node.id.as_str()) != self.cluster.local_node) {
+        };
+        let mut suitable = self.cluster.nodes.iter().filter(suits_all);
+        let local = suitable.clone().find(|node| self.is_local(Some(&node.id)));
+
+        // The nodes are sorted by age, so the oldest one is next.
+        match local.or_else(|| suitable.next()) {
             Some(node) => Ok(node.id.clone()),
             None => {
                 Err("it shares its network with other services, and no active node has a Docker \

@@ -16,7 +16,8 @@ use rollout::{
     second_writer::{continuously_written, keeps_declared_volumes},
 };
 
-/// Stops each writer with hooks before the rollout, if it gets new tasks. Names those that cannot be stopped.
+/// Plans to stop each service whose `pre_start` hooks would use its data while its old tasks still write to it. The
+/// findings name the services that are stopped for this reason, and those that cannot be stopped.
 pub(super) fn stop_writers(
     wanted: &[&ServiceSpec],
     cluster: &ClusterFacts<'_>,
@@ -24,20 +25,17 @@ pub(super) fn stop_writers(
     causes: &mut BTreeMap<String, ReplaceCause>,
 ) -> Vec<Finding> {
     let with_hooks = BTreeSet::from_iter(wanted.iter().filter_map(|spec| spec.hook_owner()));
-
-    let shares_volumes = |job: &&&ServiceSpec| {
-        job.compose.as_ref().is_some_and(|compose| compose.hook_volumes.is_some())
-    };
-    let sharing = BTreeSet::from_iter(
-        wanted.iter().filter(shares_volumes).filter_map(|job| job.hook_owner()),
-    );
-
     let mut findings = Vec::new();
-    for spec in wanted.iter().filter(|spec| {
-        with_hooks.contains(spec.name())
-            && replaces_writer(spec, sharing.contains(spec.name()), cluster)
-    }) {
+
+    for spec in wanted.iter().filter(|spec| with_hooks.contains(spec.name())) {
         let name = spec.name();
+        let mut hooks = wanted.iter().filter(|job| job.hook_owner() == Some(name));
+        let shares_image_volumes = hooks
+            .any(|job| job.compose.as_ref().is_some_and(|compose| compose.hook_volumes.is_some()));
+        if !replaces_writer(spec, shares_image_volumes, cluster) {
+            continue;
+        }
+
         if !can_stop(spec, cluster) {
             let finding = FindingCode::SecondWriter
                 .of_service(name, "its pre_start hooks run while its old tasks use the data");

@@ -29,13 +29,13 @@ pub(super) fn updated_record(
 
     // A client on another machine reports no files.
     let is_reported =
-        |name: &str| facts.services.get(name).is_some_and(|own| !own.files.is_empty());
+        |name: &str| facts.services.get(name).is_some_and(|service| !service.files.is_empty());
     let kept = earlier
         .filter(|file| cluster.running.contains_key(&file.service) && !is_reported(&file.service));
     let mut files = Vec::from_iter(kept.cloned());
 
-    for (service, own) in &facts.services {
-        for file in &own.files {
+    for (service, reported) in &facts.services {
+        for file in &reported.files {
             let mut file = MountedFile { service: service.clone(), ..file.clone() };
 
             file.changed_unix_nanos = match recorded.get(&(service, &file.target)) {

@@ -16,7 +16,8 @@ use rollout::{
 
 use super::mounted_files::has_older_task;
 
-/// Returns the cause for each service that has one, and changes the specs of those whose tasks are all replaced.
+/// Finds the deployed services that need new tasks for a cause outside their spec, such as an edited file, and returns
+/// the causes by service. Where all tasks must be replaced, it changes the spec to force that.
 pub(super) fn plan(
     services: &mut [StackService],
     facts: &ProjectFacts,
