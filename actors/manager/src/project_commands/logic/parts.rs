@@ -67,20 +67,30 @@ pub(super) fn first_part(view: &View, mut command: ProjectCommand) -> ProjectCom
         return command;
     }
 
-    // Without the services that earlier parts have stopped, each part makes progress. One whose task has not
-    // ended must still be awaited, unless its node is down.
+    drop_finished_steps(view, &mut command);
+    command.findings.truncate(PART_FINDINGS_MAX);
+    command.stages.iter_mut().flat_map(|stage| &mut stage.steps).for_each(limit_hook_tasks);
+
+    with_steps_that_fit(command)
+}
+
+/// Drops the steps for services that earlier parts have stopped, so that each part makes progress. A service with a task
+/// that has not ended must still be awaited, unless the node of that task is down.
+fn drop_finished_steps(view: &View, command: &mut ProjectCommand) {
     let has_live_task = |step: &CommandStep| {
         view.tasks_of_service(&step.id.as_str().into())
             .any(|task| is_live(task) && !is_lost(view, task))
     };
     for stage in &mut command.stages {
         stage.steps.retain(|step| !step.changes_nothing || has_live_task(step));
-        stage.steps.iter_mut().for_each(limit_hook_tasks);
     }
     command.stages.retain(|stage| !stage.steps.is_empty());
-    command.findings.truncate(PART_FINDINGS_MAX);
+}
 
+/// Cuts a command off before the first step that exceeds [`COMMAND_BYTES_MAX`], and marks it as partial if there is one.
+fn with_steps_that_fit(mut command: ProjectCommand) -> ProjectCommand {
     let stages = mem::take(&mut command.stages);
+    // The mark needs room too, so it is set before the command is measured.
     command.is_partial = true;
     let mut bytes = command.encoded_len();
 

@@ -237,22 +237,31 @@ fn make_room(tx: &mut Transaction, command: &ProjectCommand) -> Result<(), Error
     let reserve = if is_start { 0 } else { RESERVE_FOR_STOPS };
 
     let of_project = commands::key(&command.project, "");
-    for (prefix, limit, owner) in
-        [(of_project.as_str(), COMMANDS_PER_PROJECT_MAX, "project"), ("", COMMANDS_MAX, "cluster")]
-    {
-        let count = tx.states::<ProjectCommand>(prefix).count();
-        if count < limit {
-            continue;
-        }
+    make_room_among(tx, &of_project, COMMANDS_PER_PROJECT_MAX, reserve, "project")?;
+    make_room_among(tx, "", COMMANDS_MAX, reserve, "cluster")
+}
 
-        if let Some(key) = oldest_ended(tx, prefix) {
-            tx.remove_state::<ProjectCommand>(&key)?;
-        } else if count >= limit + reserve {
-            return Err(Error::FailedPrecondition(format!(
-                "nothing was changed, because the {owner} has {count} unfinished commands: try \
-                 again when some have ended"
-            )));
-        }
+/// Forgets the oldest ended command with a key prefix, if there are `limit` commands with it. If none has ended, `reserve`
+/// more commands are admitted.
+fn make_room_among(
+    tx: &mut Transaction,
+    prefix: &str,
+    limit: usize,
+    reserve: usize,
+    owner: &str,
+) -> Result<(), Error> {
+    let count = tx.states::<ProjectCommand>(prefix).count();
+    if count < limit {
+        return Ok(());
+    }
+
+    if let Some(key) = oldest_ended(tx, prefix) {
+        tx.remove_state::<ProjectCommand>(&key)?;
+    } else if count >= limit + reserve {
+        return Err(Error::FailedPrecondition(format!(
+            "nothing was changed, because the {owner} has {count} unfinished commands: try again \
+             when some have ended"
+        )));
     }
     Ok(())
 }

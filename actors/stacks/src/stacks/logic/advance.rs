@@ -67,7 +67,8 @@ pub(super) fn advance(
             rights.check(planner, &step).map_err(failed)?;
         }
 
-        if !step.successor.is_empty() && matches!(operation, Operation::Apply(_)) {
+        let is_apply = matches!(operation, Operation::Apply(_));
+        if is_apply && !step.successor.is_empty() {
             hand_over(tx, stack, planner, &rights, &step, now).map_err(failed)?;
         } else if let Some(write) = ServiceWrite::needed(tx, stack, planner, operation) {
             let write_bytes = write.estimated_bytes(tx, &step);
@@ -82,7 +83,7 @@ pub(super) fn advance(
             write.apply(tx, &step, &revision, now, random).map_err(failed)?;
         }
 
-        if let Operation::Apply(_) = operation {
+        if is_apply {
             let revival = revive(tx, &step, &revision, now, random).map_err(failed)?;
             if revival == Revival::Unfinished {
                 break;

@@ -188,7 +188,7 @@ impl FollowedRollout {
         let mut content = content::load(view, &stack.name, revision)
             .map_err(|error| RolloutEnd::Failed(error.to_string()))?;
         if revisions::is_rollback(revision) {
-            // The plan of the rollback has reported the findings.
+            // The findings are dropped here, because the plan of the rollback has already reported them.
             restored_specs::adapt(view, &mut content);
         }
         if revision.kind() == RevisionKind::AutomaticRollback
@@ -261,12 +261,10 @@ impl FollowedRollout {
             return Some(StackWrite::TakeRoutes { planner: self.planner.clone() });
         }
 
-        let has_orders = stack.chores.as_ref().is_some_and(|open| !open.deferred_orders.is_empty());
-        Some(if has_orders {
-            StackWrite::SettleOrder
-        } else {
-            StackWrite::Finish(RolloutEnd::Completed)
-        })
+        if stack.chores.as_ref().is_some_and(|chores| !chores.deferred_orders.is_empty()) {
+            return Some(StackWrite::SettleOrder);
+        }
+        Some(StackWrite::Finish(RolloutEnd::Completed))
     }
 
     /// Begins the waits again for the services that have gone down since their own wait. Returns the first of them.
@@ -326,7 +324,7 @@ impl FollowedRollout {
 
         for step in stack.steps.iter().filter(|step| step.is_done) {
             let name = &step.name;
-            // Other members wait for this one, so its failure must end the rollout.
+            // The other members of its group wait for this service, so its failure must end the rollout.
             let is_member = self.planner.spec(name).and_then(group_of).is_some();
             let goal = goal(step, if is_member { Wait::All } else { until });
             let new_wait = || wait_for_step(step, goal);

@@ -178,7 +178,7 @@ pub(crate) fn check_places(
     stack: &str,
     new: &ProjectRecord,
 ) -> Result<(), Error> {
-    // Earlier releases have stored places up to the limit without IDs.
+    // IDs do not count towards the limit, so that the places that an earlier release has stored without IDs still fit.
     let mut without_ids = new.clone();
     without_ids.places.values_mut().for_each(|place| place.id.clear());
 
@@ -193,19 +193,18 @@ pub(crate) fn check_places(
         )));
     }
 
-    let stored = stored.unwrap_or_default();
+    if !author.is_deployer {
+        return Ok(());
+    }
 
-    if author.is_deployer
-        && (changes_bind_mounts(&stored, new) || forgets_admin_volume(view, &stored, new))
-    {
+    let stored = stored.unwrap_or_default();
+    if changes_bind_mounts(&stored, new) || forgets_admin_volume(view, &stored, new) {
         let text = "Permission denied: a deployer cannot use bind mounts, or replace them: ask an \
                     admin";
         return Err(Error::PermissionDenied(text.to_owned()));
     }
 
-    if author.is_deployer
-        && let Some(name) = moved_admin_service(view, &stored, new)
-    {
+    if let Some(name) = moved_admin_service(view, &stored, new) {
         return Err(Error::PermissionDenied(format!(
             "Permission denied: a deployer cannot choose the node of service {name}: ask an admin"
         )));
