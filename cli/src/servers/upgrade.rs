@@ -125,7 +125,9 @@ async fn upgrade_all(
         check_step(member.release(), release).map_err(|problem| member.server.error(problem))?;
     }
 
-    if is_first_step_to(release, members) {
+    let managers = members.iter().filter(|member| is_meant_to_manage(&member.node));
+    let manager_releases = Vec::from_iter(managers.map(Member::release));
+    if is_first_step_to(release, &manager_releases) {
         saved_state::check_idle(client).await?;
         saved_state::save(connection, release).await?;
     }
@@ -149,10 +151,11 @@ async fn upgrade_all(
 }
 
 /// Whether no manager runs the new release yet. Once one does, only the rest of the upgrade opens all commands again, so nothing
-/// may delay a repeated command.
-fn is_first_step_to(release: Release, members: &[Member<'_>]) -> bool {
-    let mut managers = members.iter().filter(|member| is_meant_to_manage(&member.node));
-    managers.all(|manager| manager.release().age_for(release) != ReleaseAge::Current)
+/// may delay a repeated command. If all managers run Docker, nothing is migrated, and none could export the state.
+fn is_first_step_to(release: Release, manager_releases: &[Release]) -> bool {
+    let is_older = |present: &Release| present.age_for(release) != ReleaseAge::Current;
+
+    !manager_releases.is_empty() && manager_releases.iter().all(is_older)
 }
 
 /// Fails unless a node can go from one release to another while its cluster runs.
@@ -306,6 +309,16 @@ mod tests {
         for wanted in ["0.9.1", "0.9.2", "0.10.3"] {
             assert_eq!(refusal("0.9.1", wanted), None, "{wanted}");
         }
+    }
+
+    #[test]
+    fn state_is_saved_only_before_the_first_manager_gets_a_new_release() {
+        let [old, new, patch] = ["0.6.0", "0.7.0", "0.7.1"].map(Release::of);
+
+        assert!(is_first_step_to(new, &[old, old]));
+        assert!(!is_first_step_to(new, &[new, old]));
+        assert!(!is_first_step_to(patch, &[new]));
+        assert!(!is_first_step_to(new, &[]), "all managers run Docker");
     }
 
     #[test]
