@@ -60,6 +60,22 @@ impl Service {
         self.stable_record(self.spec_version.unwrap_or_default(), None)
     }
 
+    /// Changes the present spec, and all to which the service can be rolled back, including the copy of the stable one.
+    pub fn edit_all_specs(&mut self, mut edit: impl FnMut(&mut ServiceSpec)) {
+        let mut history = self.history.to_vec();
+        let earlier = history.iter_mut().map(|entry| &mut entry.spec);
+        for spec in earlier.chain(&mut self.previous_spec).chain([&mut self.spec]) {
+            edit(Arc::make_mut(spec));
+        }
+        self.history = history.into();
+
+        if let Some(stable) = &mut self.stable
+            && let Some(copy) = &mut Arc::make_mut(stable).spec
+        {
+            edit(copy);
+        }
+    }
+
     /// The state of the runs and canaries of the service, and the last decisions about it.
     pub fn workload(&self) -> Option<&WorkloadStatus> {
         self.stable.as_ref()?.workload.as_deref()

@@ -8,8 +8,6 @@ mod restore;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
-
 use actors_state::store::View;
 use protocol::{objects::Service, wire::ServiceSpec};
 
@@ -26,30 +24,13 @@ pub fn with_facts(view: &View, service: &Service) -> Option<Service> {
     let mut lifted = service.clone();
     let mut has_changed = false;
 
-    edit_all_specs(&mut lifted, |spec| {
+    lifted.edit_all_specs(|spec| {
         has_changed |= spec.record_facts();
         if let Some(recorded) = &recorded {
             has_changed |= recorded.add_places(spec);
         }
     });
     has_changed.then_some(lifted)
-}
-
-/// Changes the present spec of a service, and all to which it can be rolled back.
-pub fn edit_all_specs(service: &mut Service, mut edit: impl FnMut(&mut ServiceSpec)) {
-    let mut history = service.history.to_vec();
-    let earlier = history.iter_mut().map(|entry| &mut entry.spec);
-    for spec in earlier.chain(&mut service.previous_spec).chain([&mut service.spec]) {
-        edit(Arc::make_mut(spec));
-    }
-    service.history = history.into();
-
-    if let Some(version) = service.stable_version()
-        && let Some(mut copy) = service.stable_spec_copy().cloned()
-    {
-        edit(&mut copy);
-        service.set_stable(version, Some(copy));
-    }
 }
 
 /// Returns the specs to which a service can be rolled back, the latest first.

@@ -44,16 +44,6 @@ impl View {
         whole.chain(self.split_project_names()).collect()
     }
 
-    /// Returns the index of the log at which the record of a project was last written.
-    pub fn project_version(&self, name: &str) -> Option<u64> {
-        let versions = [
-            self.state_version::<ProjectRecord>(name),
-            self.state_version::<ProjectData>(name),
-            self.state_version::<StackPlaces>(name),
-        ];
-        versions.into_iter().flatten().max()
-    }
-
     /// Returns the names of the projects whose record is stored in the split form. A name can occur twice.
     pub fn split_project_names(&self) -> impl Iterator<Item = &str> {
         let parts = self.states::<ProjectData>("").chain(self.states::<StackPlaces>(""));

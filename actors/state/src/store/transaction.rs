@@ -10,7 +10,7 @@ use protocol::{
     wire,
 };
 
-use super::{Changes, Error, View, upgrade::forget_facts, view::ViewData};
+use super::{Changes, Error, View, view::ViewData};
 
 /// How many objects one transaction should write at most. Writers split larger work.
 pub const CHANGES_PER_TRANSACTION: usize = 200;
@@ -136,12 +136,13 @@ impl Transaction {
         Ok(())
     }
 
-    /// Leaves out what a manager of the previous release would lose, for as long as the cluster has one.
+    /// Leaves out the typed facts of specs while a manager runs the previous release. As the leader, it would keep an empty
+    /// message in their place, and take that for a change at the next deployment.
     fn in_storable_form(&self, mut object: Object) -> Object {
         if let Object::Service(service) = &mut object
             && !self.is_upgraded()
         {
-            forget_facts(Arc::make_mut(service));
+            Arc::make_mut(service).edit_all_specs(wire::ServiceSpec::forget_facts);
         }
         object
     }

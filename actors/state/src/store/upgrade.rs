@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use protocol::{
-    objects::{Node, Service},
+    objects::Node,
     release::{NodeProgram, Release, ReleaseAge},
     wire::NodeRole,
 };
@@ -52,29 +52,13 @@ fn is_or_becomes_manager(node: &Node) -> bool {
     [node.role, node.spec.desired_role].contains(&NodeRole::Manager.into())
 }
 
-/// Removes the typed facts from all specs of a service. A leader of release 0.6 would keep an empty message in their place,
-/// and take that for a change at the next deployment.
-pub(super) fn forget_facts(service: &mut Service) {
-    let mut history = service.history.to_vec();
-
-    let shared = [&mut service.spec].into_iter().chain(&mut service.previous_spec);
-    for spec in shared.chain(history.iter_mut().map(|earlier| &mut earlier.spec)) {
-        if spec.compose.is_some() {
-            Arc::make_mut(spec).forget_facts();
-        }
-    }
-    service.history = history.into();
-
-    if let Some(stable) = &mut service.stable
-        && let Some(copy) = &mut Arc::make_mut(stable).spec
-    {
-        copy.forget_facts();
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use protocol::{objects::Cluster, swarm::ComposeService, wire};
+    use protocol::{
+        objects::{Cluster, Service},
+        swarm::ComposeService,
+        wire,
+    };
 
     use super::*;
     use crate::store::{Transaction, testing::add_manager};

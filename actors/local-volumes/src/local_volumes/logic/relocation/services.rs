@@ -1,7 +1,7 @@
 //! Changes the specs of a service that follows its data.
 
 use actors_loops::orchestrator::{replacement::replace, task::is_wanted};
-use actors_placement::project_specs::{edit_all_specs, with_facts};
+use actors_placement::project_specs::with_facts;
 use actors_state::store::{Error, Transaction};
 use prost_types::Timestamp;
 use protocol::{
@@ -22,7 +22,7 @@ pub(super) fn rewrite(
     random: &mut impl RngCore,
 ) -> Result<(), Error> {
     let mut service = with_facts(tx, stored).unwrap_or_else(|| stored.clone());
-    edit_all_specs(&mut service, change);
+    service.edit_all_specs(change);
 
     // The scheduler assumes that the tasks of one version have the same constraints.
     service.spec_version = Some(service.meta.version);
