@@ -55,7 +55,6 @@ pub mod settings;
 mod spec;
 pub mod stall;
 pub mod state;
-mod status_reason;
 pub mod stop;
 mod stop_reason;
 pub mod swarm;

@@ -1,10 +1,11 @@
-//! Why a task has its status. The message and the error of a status are each a [`Sentence`]: a text for people, with a
-//! typed reason on which programs decide.
+//! Why a task, an update, a node or a route has its status. Each status has a text for people, and a typed reason on
+//! which programs decide. The message and the error of a task are each a [`Sentence`], which holds both.
 //!
 //! Docker and the daemons of release 0.6 know only the texts, which therefore never change. `render` writes them, and
 //! `decoder` supplies the reason of a text that comes without one.
 
 mod decoder;
+mod other_statuses;
 mod render;
 mod sentence;
 mod status;

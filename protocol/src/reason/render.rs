@@ -1,10 +1,11 @@
 //! The sentences of reasons. Stored statuses have them, and Docker and the previous release read them, so they never
 //! change.
 
-use std::fmt::Display;
+use std::fmt::{self, Display, Formatter};
 
 use crate::swarm::{
-    ContainerExit, ContainerRestarts, PlacementFilter, StatusReason, container_restarts::Phase,
+    ContainerExit, ContainerRestarts, NodeReason, PlacementFilter, RouteReason, StatusReason,
+    UpdateReason, container_restarts::Phase, route_reason, update_reason::Kind,
 };
 
 /// The message of [`StatusReason::Pulled`].
@@ -31,7 +32,7 @@ pub const PORT_IN_USE: &str = "host-mode port already in use";
 /// What the error of a task says whose container an operator has stopped. For older readers, it follows `Restarting (`.
 pub const STOPPED_OUTSIDE: &str = "stopped through Docker: run `swarmctl start`";
 
-/// What separates the summary of a restart from the rest of the error.
+/// What stands between the clauses of a sentence.
 pub(super) const DETAIL_SEPARATOR: &str = "; ";
 
 /// The beginnings of errors whose colon does not yet introduce the cause.
@@ -162,5 +163,87 @@ pub fn without_cause(error: &str) -> &str {
     match error[summary_start..].find([':', '"']) {
         Some(summary_length) => &error[..summary_start + summary_length],
         None => error,
+    }
+}
+
+/// The words before the ID of a task that has failed in an update.
+pub(super) const FAILED_TASK: &str = "failure or early termination of task ";
+
+pub(super) const NO_TASK: &str = "no task is running and healthy";
+
+/// The words before the remedy for a lost chain.
+pub(super) const LOST_CHAIN: &str = "its certificate has no intermediates, although an earlier one \
+                                     had them, so clients may refuse it: ";
+
+/// Returns how the sentence of an update begins.
+pub(super) fn update_beginning(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Other => "",
+        Kind::Updating => "update in progress",
+        Kind::RollingBack => "rollback in progress",
+        Kind::RollbackRequested => "manually requested rollback",
+        Kind::UpdateCompleted => "update completed",
+        Kind::RollbackCompleted => "rollback completed",
+        Kind::PausedByUser => "paused by a user",
+        Kind::UpdatePaused => "update paused due to ",
+        Kind::RollbackPaused => "rollback paused due to ",
+        Kind::RolledBack => "update rolled back due to ",
+    }
+}
+
+/// Returns the clause about old tasks that stop before their successors start.
+pub(super) fn stopped_first(count: u64) -> String {
+    match count {
+        1 => "1 task stops first: no room beside the old one".to_owned(),
+        count => format!("{count} tasks stop first: no room beside the old ones"),
+    }
+}
+
+impl UpdateReason {
+    /// Returns the clauses that follow the main one.
+    pub fn further_clauses(&self) -> Vec<String> {
+        let mut clauses = self.remarks.clone();
+        if self.stopped_first > 0 {
+            clauses.push(stopped_first(self.stopped_first));
+        }
+        clauses
+    }
+}
+
+impl Display for UpdateReason {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", update_beginning(self.kind()), self.detail)?;
+        if !self.failed_task_id.is_empty() {
+            write!(f, "{FAILED_TASK}{}", self.failed_task_id)?;
+        }
+        for clause in self.further_clauses() {
+            write!(f, "{DETAIL_SEPARATOR}{clause}")?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn node_sentence(reason: NodeReason) -> &'static str {
+    match reason {
+        NodeReason::Unspecified => "",
+        NodeReason::NewLeader => {
+            r#"Node moved to "unknown" state due to leadership change in cluster"#
+        }
+        NodeReason::Silent => "heartbeat failure",
+        NodeReason::SilentInPartition => {
+            "heartbeat failure; nothing is replaced while so many nodes are silent"
+        }
+        NodeReason::NeverReturned => r#"heartbeat failure for node in "unknown" state"#,
+        NodeReason::Restored => "expected after the restore of a backup",
+    }
+}
+
+impl Display for RouteReason {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self.kind() {
+            route_reason::Kind::Other => f.write_str(&self.detail),
+            route_reason::Kind::NoTask => f.write_str(NO_TASK),
+            route_reason::Kind::LostChain => write!(f, "{LOST_CHAIN}{}", self.detail),
+        }
     }
 }

@@ -1,15 +1,11 @@
-//! Why an update, a node or a route has its status.
-//!
-//! Code decides by the typed reason, and never by the sentence beside it. `sentences.rs` renders that sentence, and
-//! `decoder.rs` supplies the reason of a status that has only the sentence.
+//! Reads and writes the reasons of updates, nodes and routes, each together with its sentence.
 
-mod decoder;
-mod sentences;
 #[cfg(test)]
 mod tests;
 
 use prost_types::Timestamp;
 
+use super::{decoder, render::node_sentence};
 use crate::{
     scrambling::scrambled,
     swarm::{HttpRouteStatus, NodeReason, RouteReason, UpdateReason, route_reason, update_reason},
@@ -68,7 +64,7 @@ impl NodeStatus {
     /// Sets the reason together with its sentence.
     pub fn set_reason(&mut self, reason: NodeReason) {
         self.set_recorded_reason(reason);
-        self.message = scrambled(sentences::of_node(reason)).into_owned();
+        self.message = scrambled(node_sentence(reason)).into_owned();
     }
 
     /// Whether the node has not registered since the restore of a backup. What the store says about its tasks is then as
