@@ -13,9 +13,6 @@ pub const NUMBER_LABEL: &str = "com.docker.compose.container-number";
 /// Compose takes only the containers with this label for its own, so ours never have it.
 pub const CONFIG_HASH_LABEL: &str = "com.docker.compose.config-hash";
 
-/// How the status of a task begins whose `container_name` another container has.
-pub const NAME_TAKEN: &str = "its container_name is taken";
-
 const PROJECT_LABEL: &str = "com.docker.compose.project";
 const SERVICE_KEY_LABEL: &str = "com.docker.compose.service";
 const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";

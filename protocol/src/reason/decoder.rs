@@ -1,7 +1,9 @@
 //! Supplies the reason of a text that comes without one: from Docker, from release 0.6, from storage, or from an
 //! executor, whose errors are texts.
 
-use super::render::{self, DETAIL_SEPARATOR, FAILED_TASK, LOST_CHAIN, NO_TASK, beginning};
+use super::render::{
+    self, DETAIL_SEPARATOR, FAILED_TASK, LOST_CHAIN, NAME_TAKEN, NO_TASK, beginning,
+};
 use crate::swarm::{
     NodeReason, PlacementFilter, RouteReason, StatusReason, TaskReason, UpdateReason,
     update_reason::Kind,
@@ -64,6 +66,7 @@ pub(super) fn decode(text: &str) -> TaskReason {
         kind: kind.into(),
         network_id: full_network(text).unwrap_or_default().to_owned(),
         filters: if may_name_filters { named_filters(text) } else { Vec::new() },
+        is_name_taken: text.split(DETAIL_SEPARATOR).any(|remark| remark.starts_with(NAME_TAKEN)),
     }
 }
 

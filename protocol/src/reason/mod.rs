@@ -15,7 +15,7 @@ mod tests;
 pub use self::{
     render::{
         ABANDONED, DISK_REJECTION, EVICTED, EXIT_CODE_AWAITED, PORT_IN_USE, PULLED,
-        STOPPED_OUTSIDE, TURN_AWAITED, describe, describe_exit, without_cause,
+        STOPPED_OUTSIDE, TURN_AWAITED, describe, describe_exit, describe_taken_name, without_cause,
     },
     sentence::Sentence,
 };

@@ -3,9 +3,12 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use crate::swarm::{
-    ContainerExit, ContainerRestarts, NodeReason, PlacementFilter, RouteReason, StatusReason,
-    UpdateReason, container_restarts::Phase, route_reason, update_reason::Kind,
+use crate::{
+    remedy,
+    swarm::{
+        ContainerExit, ContainerRestarts, NodeReason, PlacementFilter, RouteReason, StatusReason,
+        UpdateReason, container_restarts::Phase, route_reason, update_reason::Kind,
+    },
 };
 
 /// The message of [`StatusReason::Pulled`].
@@ -31,6 +34,9 @@ pub const PORT_IN_USE: &str = "host-mode port already in use";
 
 /// What the error of a task says whose container an operator has stopped. For older readers, it follows `Restarting (`.
 pub const STOPPED_OUTSIDE: &str = "stopped through Docker: run `swarmctl start`";
+
+/// How the remark begins that [`describe_taken_name`] returns.
+pub(super) const NAME_TAKEN: &str = "its container_name is taken";
 
 /// What stands between the clauses of a sentence.
 pub(super) const DETAIL_SEPARATOR: &str = "; ";
@@ -101,6 +107,12 @@ pub fn describe_exit(code: i32, cause: Option<&str>) -> String {
         Some(cause) => describe(StatusReason::ProgramExit, format!("({code}): {cause}")),
         None => describe(StatusReason::ProgramExit, format!("({code})")),
     }
+}
+
+/// Returns the remark about a task whose `container_name` another container has.
+pub fn describe_taken_name(name: &str) -> String {
+    let rename = remedy::docker_rename_to_old(name);
+    format!("{NAME_TAKEN}: run {rename} on its node, and restart the service")
 }
 
 /// Returns the reason and the detail of a restart in progress, such as `Restarting (3), exit 1; ERROR`.

@@ -64,7 +64,7 @@ impl Sentence {
         let network_id = network_id.to_owned();
         let text = describe(kind, format!("{network_id}: {usage}"));
 
-        Self::assemble(&text, TaskReason { kind: kind.into(), network_id, filters: Vec::new() })
+        Self::assemble(&text, TaskReason { kind: kind.into(), network_id, ..TaskReason::default() })
     }
 
     /// Returns the sentence of two fields of a wire message.
@@ -125,6 +125,11 @@ impl Sentence {
     pub fn names_full_network(&self, network_id: &str) -> bool {
         self.is(StatusReason::NoAddress)
             && self.typed().is_some_and(|reason| reason.network_id == network_id)
+    }
+
+    /// Whether it says that another container has the `container_name` of the task.
+    pub fn names_taken_name(&self) -> bool {
+        self.typed().is_some_and(|reason| reason.is_name_taken)
     }
 
     /// Whether it says that a cluster volume keeps the task from a node.

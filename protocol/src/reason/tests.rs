@@ -1,4 +1,4 @@
-use super::{PlacementFilter, Sentence, StatusReason, describe_exit};
+use super::{PlacementFilter, Sentence, StatusReason, describe_exit, describe_taken_name};
 use crate::{
     objects,
     swarm::{ContainerRestarts, container_restarts::Phase},
@@ -126,4 +126,16 @@ fn removal_of_a_restart_summary_restores_the_error() {
 
     reported.remove_restart_summary();
     assert_eq!(reported, status);
+}
+
+#[test]
+fn taken_name_is_recorded_beside_another_reason() {
+    let obstacle = Sentence::new(StatusReason::NoListener, 80);
+    let mut status = TaskStatus::default();
+    status.set_error(format!("{obstacle}; {}", describe_taken_name("web")));
+    status.err.clear();
+
+    assert!(status.error_sentence().names_taken_name());
+    assert_eq!(status.error_reason(), StatusReason::NoListener);
+    assert!(!obstacle.names_taken_name());
 }

@@ -2,9 +2,9 @@
 //! could not get.
 
 use protocol::{
-    compose_container::NAME_TAKEN,
     finding::{Finding, FindingCode},
     objects::unix_nanos,
+    reason::describe_taken_name,
     wire::{Service, Task, TaskState},
 };
 use rollout::{
@@ -85,9 +85,11 @@ fn tasks_of_deployment<'t>(tasks: &'t [Task], service: &Service, since: i64) -> 
 
 /// Names a task whose `container_name` another container has.
 fn taken_name(task: &Task) -> Option<Finding> {
-    let status = task.status.as_ref().filter(|_| TaskCondition::of(task).is_alive())?;
-    let remark = status.err.split("; ").find(|remark| remark.starts_with(NAME_TAKEN))?;
+    if !TaskCondition::of(task).is_alive() || !task.error_sentence().names_taken_name() {
+        return None;
+    }
 
+    let remark = describe_taken_name(task.container_name()?);
     Some(FindingCode::NameTaken.of_service(service_name(task), remark))
 }
 

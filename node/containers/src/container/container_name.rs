@@ -4,7 +4,7 @@
 //! name from the earlier container that has it, and never from one of another stack or another program.
 
 use bollard::{Docker, query_parameters::RenameContainerOptionsBuilder};
-use protocol::{compose_container::NAME_TAKEN, remedy};
+use protocol::reason::describe_taken_name;
 use serde_json::Value;
 
 use super::TaskContainer;
@@ -36,10 +36,7 @@ impl TaskContainer {
 
         match self.try_claim(own, name).await {
             Ok(NameClaim::Take | NameClaim::Wait) => None,
-            Ok(NameClaim::Refused) => Some(format!(
-                "{NAME_TAKEN}: run {} on its node, and restart the service",
-                remedy::docker_rename_to_old(name)
-            )),
+            Ok(NameClaim::Refused) => Some(describe_taken_name(name)),
             Err(error) => {
                 tracing::warn!(task_id = self.task.id, name, %error, "container not renamed");
                 None
