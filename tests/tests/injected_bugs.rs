@@ -11,7 +11,7 @@ use std::{
 };
 
 use actors::injected_bugs::{Bug, inject};
-use protocol::scrambling::set_scrambling;
+use protocol::{reason::Sentence, scrambling::set_scrambling};
 use tests::{
     run::{ClusterSetup, RunPlan},
     stories::Story,
@@ -123,6 +123,8 @@ fn recorded_seed_changes_only_the_order_of_the_search() {
 /// Returns the result of a simulation in which the sentences of all statuses are scrambled.
 fn scrambled<T>(simulate: impl FnOnce() -> T) -> T {
     set_scrambling(true);
+    assert_eq!(Sentence::from("started").as_str(), "STARTED", "nothing is scrambled");
+
     let result = simulate();
     set_scrambling(false);
     result

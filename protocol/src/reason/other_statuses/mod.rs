@@ -94,7 +94,7 @@ impl RouteReason {
 impl HttpRouteStatus {
     /// Adds a reason together with its sentence.
     pub fn add_problem(&mut self, reason: RouteReason) {
-        self.problems.push(reason.to_string());
+        self.problems.push(scrambled(&reason.to_string()).into_owned());
         self.recorded_reasons.push(reason);
     }
 
