@@ -35,11 +35,13 @@ fn member<'v>(view: &View, service: &'v Service, stops: &dyn Fn(&Task) -> bool) 
     }
 
     let state = MemberState::of(stopping.iter().chain(&staying), 1);
+    // A start that the operation would interrupt anyway is not worth a wait.
+    let mut spared = view.tasks_of_service(&service.id).filter(|task| !stops(task));
     Member {
         name: service.name(),
         state,
         stops: MemberState::of(&staying, 1) != state,
-        is_starting: view.tasks_of_service(&service.id).any(|task| is_starting(view, task)),
+        is_starting: spared.any(|task| is_starting(view, task)),
     }
 }
 

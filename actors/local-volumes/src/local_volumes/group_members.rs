@@ -57,7 +57,7 @@ fn fill_indexes(view: &View, volumes: &VolumeGroup) -> Vec<u64> {
 
 impl VolumeCalls {
     /// Writes `hold`, which stops the users of some volumes, as soon as their groups allow that or the time is over.
-    /// The transaction itself asks, so that two transfers cannot each stop a member.
+    /// The transaction itself asks, so that two transfers cannot both find the group complete.
     pub(super) async fn hold_in_turn(
         &self,
         volumes: &VolumeGroup,

@@ -56,7 +56,7 @@ pub struct Member<'n> {
     pub state: MemberState,
     /// Whether the operation stops the tasks to which the member owes its state.
     pub stops: bool,
-    /// Whether it has a task that is on its way to serving.
+    /// Whether it has a task that is on its way to serving, and that the operation does not stop.
     pub is_starting: bool,
 }
 

@@ -36,8 +36,8 @@ mod tests {
 
     use super::*;
 
-    /// Whether the restart of the serving member `a` waits while the task of the member `b` has a state.
-    fn restart_waits(state_of_fellow: TaskState) -> bool {
+    /// Whether the restart of some members waits while `a` serves, and the task of `b` has a state.
+    fn restart_waits(restarted: &[&str], state_of_fellow: TaskState) -> bool {
         let mut tx = Transaction::begin(&View::default());
         let status = Some(wire::NodeStatus::default());
         tx.create(Node::from(wire::Node { id: "node".into(), status, ..Default::default() }))
@@ -63,8 +63,12 @@ mod tests {
         }
 
         let action = Some(Action::Start(ServiceStart { is_restart: true, ..Default::default() }));
-        let step = CommandStep { id: "a".into(), action, ..Default::default() };
-        let stage = CommandStage { steps: vec![step], ..Default::default() };
+        let steps = restarted.iter().map(|&id| CommandStep {
+            id: id.into(),
+            action: action.clone(),
+            ..Default::default()
+        });
+        let stage = CommandStage { steps: steps.collect(), ..Default::default() };
         awaits_starting_member(
             &tx,
             &ProjectCommand { stages: vec![stage], begun_stages: 1, ..Default::default() },
@@ -73,8 +77,13 @@ mod tests {
 
     #[test]
     fn restart_of_a_member_waits_only_while_another_is_starting() {
-        assert!(restart_waits(TaskState::STARTING));
-        assert!(!restart_waits(TaskState::RUNNING));
-        assert!(!restart_waits(TaskState::FAILED));
+        assert!(restart_waits(&["a"], TaskState::STARTING));
+        assert!(!restart_waits(&["a"], TaskState::RUNNING));
+        assert!(!restart_waits(&["a"], TaskState::FAILED));
+    }
+
+    #[test]
+    fn restart_does_not_wait_for_a_start_that_it_interrupts() {
+        assert!(!restart_waits(&["a", "b"], TaskState::STARTING));
     }
 }
