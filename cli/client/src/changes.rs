@@ -3,13 +3,19 @@
 use std::mem;
 
 use futures_util::stream;
-use protocol::swarm::{
-    ChangeAnswer, ChangeRequest, DeployStackRequest, DeploymentChange, PrepareRequest,
-    change_request::Change, changes_client::ChangesClient,
+use protocol::{
+    error_code::ErrorCode,
+    swarm::{
+        ChangeAnswer, ChangeRequest, DeployStackRequest, DeploymentChange, PrepareRequest,
+        change_request::Change, changes_client::ChangesClient,
+    },
 };
 use tonic::{Code, Status, transport::Channel};
 
 use crate::{Client, connect::ANSWER_BYTES_MAX};
+
+/// How often a change is submitted while other writes come between the leader's plan and its commit.
+const SUBMISSIONS_MAX: u32 = 5;
 
 impl Client {
     /// Returns what a change would do now. Writes nothing.
@@ -28,6 +34,16 @@ impl Client {
 
     /// Stores a change, which the leader then carries out. The call can be repeated after a lost answer.
     pub async fn submit_change(&self, change: Change) -> Result<ChangeAnswer, Status> {
+        for _ in 1..SUBMISSIONS_MAX {
+            match self.submit_once(change.clone()).await {
+                Err(status) if ErrorCode::of(&status) == Some(ErrorCode::OutOfSequence) => {}
+                outcome => return outcome,
+            }
+        }
+        self.submit_once(change).await
+    }
+
+    async fn submit_once(&self, change: Change) -> Result<ChangeAnswer, Status> {
         let mut leader = self.changes_client();
         let answer = Box::pin(leader.submit(stream::iter(split(change)))).await;
 

@@ -1,5 +1,6 @@
 //! Only the leader's plan decides on the record of a project, and on the facts of its pins and mounts.
 
+use actors_state::store;
 use protocol::swarm::ServicePlaces;
 
 use super::*;
@@ -49,10 +50,28 @@ fn move_between_plan_and_commit_is_not_undone() {
     let submission = rig.plan_project(request, prepared, &admin()).unwrap();
     rig.write(|tx, _| tx.put_project(STACK, &with_home("n2"))).unwrap();
 
-    let refusal = rig.write(|tx, _| submission.commit(tx)).unwrap_err().to_string();
+    let outcome = rig.write(|tx, _| submission.commit(tx));
 
-    assert!(refusal.ends_with("try again"), "{refusal}");
+    assert_eq!(outcome, Err(Error::Store(store::Error::OutOfSequence)));
     assert_eq!(rig.view.project(STACK).unwrap().homes["a_web"], "n2");
+}
+
+#[test]
+fn later_of_two_simultaneous_deployments_succeeds_when_it_is_submitted_again() {
+    let mut rig = StackRig::new();
+    let earlier = pinned_request(&mut rig, "n1");
+    let later = pinned_request(&mut rig, "n1");
+    let plan_of = |request: &DeployStackRequest| prepared_as(request, with_home("n1"));
+
+    let submission = rig.plan_project(later.clone(), plan_of(&later), &admin()).unwrap();
+    rig.submit_project(earlier.clone(), plan_of(&earlier), &admin()).unwrap();
+    let outcome = rig.write(|tx, _| submission.commit(tx));
+    assert_eq!(outcome, Err(Error::Store(store::Error::OutOfSequence)));
+
+    rig.submit_project(later.clone(), plan_of(&later), &admin()).unwrap();
+
+    let stack: Stack = rig.view.state(STACK).unwrap();
+    assert_eq!(stack.ticket, later.ticket);
 }
 
 #[test]

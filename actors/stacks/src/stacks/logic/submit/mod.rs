@@ -194,10 +194,10 @@ impl Submission {
     }
 
     /// Stores the planned places and homes. Fails if a move or another deployment has changed the record since the plan, because
-    /// the specs could send services back to outdated data.
+    /// the specs could send services back to outdated data. The client then submits again, which makes a new plan.
     fn store_places(&self, tx: &mut Transaction) -> Result<(), Error> {
         if Layout::of(tx, &self.name) != self.layout {
-            return Err(places::outdated_plan());
+            return Err(store::Error::OutOfSequence.into());
         }
         let Some(places) = self.places.clone() else { return Ok(()) };
 

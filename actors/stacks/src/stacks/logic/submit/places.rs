@@ -47,7 +47,7 @@ pub fn stored_places(view: &View, project: &str) -> ProjectRecord {
     ProjectRecord { data: None, ..view.project(project).unwrap_or_default() }
 }
 
-pub(super) fn outdated_plan() -> Error {
+fn outdated_plan() -> Error {
     let text = "nothing was deployed, because the data of the project or its nodes have just changed: try again";
     Error::FailedPrecondition(text.to_owned())
 }
