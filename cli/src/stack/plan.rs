@@ -93,7 +93,7 @@ async fn present_payloads(
         present.objects.extend(found);
     }
 
-    // A new name must be free in every case, and no filter finds a name in another one.
+    // The name of a new version must be unused in any letter case. The filters match case, so all objects are read.
     if has_changes {
         present.objects = client.payloads(kind, Filters::default()).await?;
     }

@@ -89,6 +89,7 @@ enum ConfigFormat {
 
 impl ShowConfig {
     pub(crate) fn run(&self, files: &ProjectFiles) -> Result<(), Error> {
+        // `--hash` selects services too, and its value `*` means all of them.
         let hashed = self.part.hash.iter().filter(|key| *key != "*");
         let keys = Vec::from_iter(self.selected.keys.iter().chain(hashed).cloned());
         let options = Options {

@@ -103,6 +103,7 @@ pub(super) async fn remove_stopped(
     let planned = command_runner::plan(&mut project.client, &request).await?;
     progress.show_findings(&planned.findings);
 
+    // The leader's plan tells which of the candidates it would remove.
     let mut services = project.services.clone();
     services.retain(|service| planned.steps().any(|step| step.id == service.id));
     if services.is_empty() {
@@ -163,8 +164,8 @@ pub(super) async fn run(
     let record = stored.data.unwrap_or_default();
 
     let with_orphans = flags.remove_orphans || files.has_switch("COMPOSE_REMOVE_ORPHANS");
-    let scope = RemovalScope { files: &files, keys: &flags.services.keys, with_orphans };
-    let part = scope.selected_part(&project, &record, &mut findings)?;
+    let selection = RemovalScope { files: &files, keys: &flags.services.keys, with_orphans };
+    let part = selection.selected_part(&project, &record, &mut findings)?;
     let removed = part.clone().unwrap_or_else(|| project.services.clone());
 
     let images =
@@ -184,8 +185,9 @@ pub(super) async fn run(
     }
 
     let completed = command_runner::run(&mut project.client, &request, &progress).await?;
-    // Only the steps for revisions and volumes have no ID.
-    if scope == Scope::WholeProject && completed.steps().all(|step| step.id.is_empty()) {
+    // The steps for revisions and volumes have no ID, and do not count as objects of the stack.
+    let has_found_objects = completed.steps().any(|step| !step.id.is_empty());
+    if scope == Scope::WholeProject && !has_found_objects {
         text::report_line(format!("Nothing found in stack: {}", project.name));
     }
     images.as_ref().map_or(Ok(()), remove_local_images)

@@ -163,6 +163,7 @@ async fn await_first_task(project: &mut DeployedProject, service: &Service) -> R
         let mut tasks = objects::tasks(&mut project.client, slice::from_ref(service)).await?;
         tasks.retain(|task| task.spec == spec.task && is_wanted(task));
         let has_started = match tasks.iter().map(state).max() {
+            // A task stays STARTING until it is healthy, although its container runs much earlier.
             Some(TaskState::Starting) => {
                 starting_since.get_or_insert_with(Instant::now).elapsed() >= CONTAINER_START_TIME
             }
@@ -172,15 +173,10 @@ async fn await_first_task(project: &mut DeployedProject, service: &Service) -> R
             return Ok(());
         }
 
-        let stack = objects::stored_stack(&mut project.client, &project.name)
-            .await?
-            .stack
-            .unwrap_or_default();
-        if stack
-            .revisions
-            .first()
-            .is_none_or(|newest| newest.state() != stack_revision::State::RollingOut)
-        {
+        let stored = objects::stored_stack(&mut project.client, &project.name).await?;
+        let revisions = stored.stack.unwrap_or_default().revisions;
+        let newest_state = revisions.first().map(|newest| newest.state());
+        if newest_state != Some(stack_revision::State::RollingOut) {
             return Ok(());
         }
         sleep(POLL_INTERVAL).await;

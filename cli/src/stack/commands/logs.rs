@@ -36,7 +36,8 @@ pub(super) async fn run(
     let ProjectLogs { services: ServiceKeys { mut keys }, index, mut flags } = command;
     let mut project = DeployedProject::open(&files, connection).await?;
 
-    // Here `-n` is short for --no-resolve, and Compose's `-n 20` leaves the number among the services.
+    // Compose reads `-n 20` as `--tail 20`. Here `-n` is short for --no-resolve, so 20 arrives as the key of a service.
+    // The first unknown key that is a valid tail becomes the tail, and --no-resolve is undone.
     if connection.no_resolve
         && let Some(position) =
             keys.iter().position(|key| project.service(key).is_err() && flags.set_tail(key))

@@ -277,7 +277,8 @@ impl UpProject {
         }
     }
 
-    /// Starts and scales the deployed services of a stack with their deployed specs, and leaves only the others in it.
+    /// Implements `--no-recreate`: starts and scales the services that are deployed already, without changing their specs
+    /// otherwise. Removes them from `stack`, so that the deployment creates only the others.
     async fn start_deployed(
         &self,
         stack: &mut Stack,
@@ -285,7 +286,7 @@ impl UpProject {
         connection: &Connection,
     ) -> Result<(), Error> {
         let mut project = DeployedProject::open(files, connection).await?;
-        let find =
+        let find_deployed =
             |name: &str| project.named(name).filter(|deployed| !spec_of(deployed).is_placeholder());
 
         let mut start = StartVerb {
@@ -295,14 +296,16 @@ impl UpProject {
         };
         let mut deployed = Vec::new();
         for spec in stack.services.iter().map(|service| &service.spec) {
-            deployed.extend(find(spec.name()).cloned());
+            if let Some(service) = find_deployed(spec.name()) {
+                deployed.push(service.clone());
+            }
             if let Some(replicas) = spec.replicas()
                 && !spec.is_autoscaled()
             {
                 start.replicas.insert(spec.name().to_owned(), replicas);
             }
         }
-        stack.retain(|service| find(service.owner_name()).is_none());
+        stack.retain(|service| find_deployed(service.owner_name()).is_none());
 
         if deployed.is_empty() {
             return Ok(());

@@ -125,11 +125,14 @@ async fn await_exit(client: &mut Client, awaited: &Task) -> Result<i32, Error> {
         known_version = version_of(&task);
 
         let has_ended = state(&task) > TaskState::Running;
-        let restarts = task.restarts().filter(|restarts| {
-            restarts.count > earlier_restarts || (restarts.is_in_progress() && !has_ended)
-        });
-        if let Some(exit) = restarts.and_then(|restarts| restarts.last_exit.as_ref()) {
-            return Ok(exit.code);
+        if let Some(restarts) = task.restarts()
+            && let Some(exit) = &restarts.last_exit
+        {
+            let has_restarted = restarts.count > earlier_restarts;
+            let is_restarting = restarts.is_in_progress() && !has_ended;
+            if has_restarted || is_restarting {
+                return Ok(exit.code);
+            }
         }
         if has_ended {
             return exit_code(&task);

@@ -113,10 +113,12 @@ impl<'p> ProjectImages<'p> {
             let name = stored_name(&build.image);
             let platform = self.platform(spec);
 
-            let earlier_id = self.is_build_implied.then(|| builder.image_id(&build.image).ok());
+            // Only a user who has not asked for the build is told that it has changed the image.
+            let earlier_id =
+                if self.is_build_implied { builder.image_id(&build.image).ok() } else { None };
             let built = self.build_or_reuse(builder, build, &platform, output).await;
             let local_id = built.map_err(|error| place.diagnostic(error))?;
-            if earlier_id.flatten().is_some_and(|earlier| earlier != local_id) {
+            if earlier_id.is_some_and(|earlier| earlier != local_id) {
                 let statement = "has a new image, because `up` builds unless it has --no-build";
                 self.findings.push(FindingCode::UnlikeCompose.of_service(spec.name(), statement));
             }
@@ -244,6 +246,7 @@ impl<'p> ProjectImages<'p> {
         Some(stored.into_inner())
     }
 
+    /// Pushes the local image `id` to the cluster. The slow export is skipped if the cluster has its content already.
     async fn export_unless_known(
         &mut self,
         builder: Builder,
@@ -258,7 +261,8 @@ impl<'p> ProjectImages<'p> {
             None => self.known(&name, &id).filter(|image| image.is_from_admin),
         };
 
-        if let Some(known) = known.filter(|_| !self.is_dry)
+        if !self.is_dry
+            && let Some(known) = known
             && let Some(stored) = self.commit_again(known).await
         {
             return Ok(stored);

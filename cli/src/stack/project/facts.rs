@@ -113,8 +113,9 @@ impl FactSources<'_> {
             local_sources.is_some() && follows_replaced_folders(deployed, tasks, findings);
 
         // A task that waits for a deleted folder lacks the permission to create it.
-        let mut own = tasks.iter().filter(|task| task.service_id == deployed.id);
-        let awaits_folder = wanted.fresh_start().is_some() && !own.any(is_running);
+        let has_running_task =
+            tasks.iter().any(|task| task.service_id == deployed.id && is_running(task));
+        let awaits_folder = wanted.fresh_start().is_some() && !has_running_task;
 
         if self.options.recreated.contains(name) {
             ReplaceCause::Forced

@@ -41,20 +41,20 @@ pub(crate) async fn examine_failures(
         failures.extend(failure_of(service, earlier, &own));
     }
 
-    // The services that have not recovered get their lines first.
+    // Only the first few services get log lines, so those without a serving task come first.
     let serving = Vec::from_iter(tasks.iter().filter(|task| TaskCondition::of(task).is_serving()));
     failures.sort_by_cached_key(|(failed, _)| {
         serving.iter().any(|task| task.service_id == failed.service_id)
     });
 
     // The findings are added before any log is read, because a node may not answer.
-    let first = findings.len();
-    let (failed_tasks, found): (Vec<_>, Vec<_>) = failures.into_iter().unzip();
-    findings.extend(found);
+    let first_failure_index = findings.len();
+    let (failed_tasks, failure_findings): (Vec<_>, Vec<_>) = failures.into_iter().unzip();
+    findings.extend(failure_findings);
 
-    for (finding, task) in
-        findings[first..].iter_mut().zip(failed_tasks).take(SERVICES_WITH_LINES_MAX)
-    {
+    let added = findings[first_failure_index..].iter_mut();
+    for (finding, task) in added.zip(failed_tasks).take(SERVICES_WITH_LINES_MAX) {
+        // A task that has never started has no log.
         if state(task) < TaskState::Starting || state(task) == TaskState::Rejected {
             continue;
         }
@@ -114,9 +114,9 @@ fn failure_of<'t>(
 
     let name = service_name(task);
     let serving = tasks.iter().find(|task| TaskCondition::of(task).is_serving());
-    if first_failed.is_none()
-        || !serving.is_some_and(|serving| has_new_data(service, earlier, serving))
-    {
+    let may_be_half_initialised = first_failed.is_some()
+        && serving.is_some_and(|serving| has_new_data(service, earlier, serving));
+    if !may_be_half_initialised {
         return Some((task, FindingCode::TaskFailed.of_service(name, first_failure(task))));
     }
 

@@ -28,7 +28,8 @@ pub(super) fn add_secrets(
         let name = secret_name(sent, &covered);
 
         let service = stack.services.iter_mut().find(|service| service.spec.name() == sent.service);
-        let StackService { spec, place, .. } = service.expect("the plan has got only these");
+        let StackService { spec, place, .. } =
+            service.expect("the plan names only services of the stack");
 
         let packed = pack::secret(Path::new(&sent.source), &covered)
             .map_err(|error| place.diagnostic(error))?;
@@ -36,7 +37,9 @@ pub(super) fn add_secrets(
 
         let container = spec.container_mut().expect("every service of a stack has one");
         // The node gives such a file to the user of the container, but cannot know of a later change of user.
-        if let Some(path) = private_path.filter(|_| container.user.is_empty()) {
+        if container.user.is_empty()
+            && let Some(path) = private_path
+        {
             let statement = format!("not everyone may read {}", path.display());
             let remedy = "if the container switches from root to another user, run `chmod a+rX` on that \
                  path, or set `user`";

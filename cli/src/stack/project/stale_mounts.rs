@@ -70,6 +70,8 @@ pub(super) fn follows_replaced_folders(
         );
         findings.push(FindingCode::DataAtRisk.of_service(name, statement).with_remedy(remedy));
     }
+
+    // Initialisation scripts run only at the first start, so they are no reason for new tasks.
     writable.is_empty() && read_only.iter().any(|mount| !mount.target.starts_with(INIT_SCRIPTS))
 }
 

@@ -106,7 +106,8 @@ impl Attachment {
         })
     }
 
-    /// Follows the deployed services, and stops them if that is due. Ends the process if its exit code is not 0.
+    /// Prints the output of the deployed services, and stops them after Ctrl-C or an exit that aborts the command. Ends
+    /// the process if its exit code is not 0.
     pub(super) async fn follow(
         mut self,
         files: &ProjectFiles,
@@ -123,12 +124,12 @@ impl Attachment {
             end = Box::pin(self.watch(&mut project.client, &services)) => end,
         };
 
-        let leaves_services = match end {
-            Ok(WatchEnd::AllEnded) => true,
-            Ok(WatchEnd::Aborted(_) | WatchEnd::Interrupted) => false,
-            Err(_) => self.abort_rule == AbortRule::Never,
+        let stops_services = match end {
+            Ok(WatchEnd::AllEnded) => false,
+            Ok(WatchEnd::Aborted(_) | WatchEnd::Interrupted) => true,
+            Err(_) => self.abort_rule != AbortRule::Never,
         };
-        if !leaves_services {
+        if stops_services {
             // A job cannot be stopped, and ends by itself.
             let mut servers = services.clone();
             servers.retain(|service| !spec_of(service).is_job());
@@ -137,7 +138,7 @@ impl Attachment {
                 Box::pin(stop_services(&mut project, files, &servers, stop_timeout.manner()));
             tokio::select! {
                 biased;
-                // The leader finishes the stop.
+                // The leader finishes the stop without this process.
                 _ = ctrl_c() => process::exit(INTERRUPTED),
                 stopped = self.output.during(stop) => stopped?,
             }
@@ -171,11 +172,11 @@ impl Attachment {
             }
 
             let aborting_code = self.record_exits(&exits);
-            let has_passed = self.record_success(&snapshots)?;
+            let has_chosen_succeeded = self.record_success(&snapshots)?;
             if let Some(code) = aborting_code {
                 return Ok(WatchEnd::Aborted(code));
             }
-            if has_passed && self.abort_rule.applies_to(0) {
+            if has_chosen_succeeded && self.abort_rule.applies_to(0) {
                 return Ok(WatchEnd::Aborted(0));
             }
             if !snapshots.iter().any(exits::is_active) {
@@ -254,7 +255,7 @@ impl Attachment {
         }
     }
 
-    /// Returns the exit code of the chosen service, or else of the container that has aborted the command.
+    /// Returns the exit code of the service of `--exit-code-from`, or else of the container that has aborted the command.
     async fn exit_code(
         &self,
         client: &mut Client,

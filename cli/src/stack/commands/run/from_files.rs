@@ -52,23 +52,23 @@ pub(super) async fn prepare(
 
     await_deployment_in_progress(project, &stack, &name).await?;
 
-    let mut staging = deploy_options(flags, files);
+    let mut staging_options = deploy_options(flags, files);
     if project.named(&name).is_none() {
-        // By then, the deployment of the placeholder has built the image.
-        staging.builds = BuildPolicy::Missing;
+        // The placeholder is deployed below, which builds the image. Staging must not build it again.
+        staging_options.builds = BuildPolicy::Missing;
     }
 
-    let missing = missing_services(project, stack.clone(), &name).await?;
-    if !missing.services.is_empty() || flags.remove_orphans {
+    let prerequisites = prerequisites_of_run(project, stack.clone(), &name).await?;
+    if !prerequisites.services.is_empty() || flags.remove_orphans {
         let deployment =
             DeployOptions { prune: Some(flags.remove_orphans), ..deploy_options(flags, files) };
-        deploy_stack(missing, deployment, connection).await?;
+        deploy_stack(prerequisites, deployment, connection).await?;
         project.refresh().await?;
     }
 
     stack.retain(|service| service.key == key);
     add_bind_mounts(&mut stack, further_mounts);
-    let mut spec = Box::pin(stage(&mut project.client, stack, &staging)).await?.remove(0);
+    let mut spec = Box::pin(stage(&mut project.client, stack, &staging_options)).await?.remove(0);
     restore_ports(&wanted.spec, &mut spec)?;
 
     await_dependencies(project, &wanted.depends_on).await?;
@@ -102,7 +102,8 @@ fn deploy_options(flags: &Preparation, files: &ProjectFiles) -> DeployOptions {
     }
 }
 
-/// Waits while the run would have to supersede a rollout that has services to write, or may still roll back.
+/// Waits while the run has prerequisites to deploy and another rollout is unfinished, because deploying them would
+/// supersede that rollout.
 async fn await_deployment_in_progress(
     project: &mut DeployedProject,
     stack: &Stack,
@@ -114,14 +115,13 @@ async fn await_deployment_in_progress(
     };
 
     for seconds in 0..START_TIMEOUT.as_secs() {
-        let stored = objects::stored_stack(&mut project.client, &project.name)
-            .await?
-            .stack
-            .unwrap_or_default();
+        let stored = objects::stored_stack(&mut project.client, &project.name).await?;
+        let revisions = stored.stack.unwrap_or_default().revisions;
         project.refresh().await?;
-        if !stored.revisions.first().is_some_and(is_unfinished)
-            || missing_services(project, stack.clone(), name).await?.services.is_empty()
-        {
+        if !revisions.first().is_some_and(is_unfinished) {
+            return Ok(());
+        }
+        if prerequisites_of_run(project, stack.clone(), name).await?.services.is_empty() {
             return Ok(());
         }
 
@@ -136,8 +136,9 @@ async fn await_deployment_in_progress(
     )))
 }
 
-/// Narrows a stack to the dependencies that do not run, and to a placeholder for the service of the run if it needs one.
-async fn missing_services(
+/// Returns the stack that must be deployed before a run of the service `name`: the dependencies that do not run, and a
+/// placeholder for the service itself if it is not deployed.
+async fn prerequisites_of_run(
     project: &mut DeployedProject,
     mut stack: Stack,
     name: &str,
@@ -197,6 +198,7 @@ fn restore_ports(in_files: &ServiceSpec, spec: &mut ServiceSpec) -> Result<(), E
         .map_err(Error::Failed)
 }
 
+/// Waits until the deployed dependencies of a run meet their `depends_on` conditions.
 async fn await_dependencies(
     project: &mut DeployedProject,
     conditions: &BTreeMap<String, Condition>,
@@ -207,7 +209,7 @@ async fn await_dependencies(
         let has_check = spec_of(service).container().is_some_and(ContainerSpec::has_health_check);
 
         let goal = match condition {
-            // A run gets no second try.
+            // A run is not restarted if it fails, so it waits until the dependency is healthy.
             Condition::Started if has_check => Stage::Running,
             Condition::Unconditional | Condition::Started => Stage::Started,
             Condition::Healthy => Stage::Running,

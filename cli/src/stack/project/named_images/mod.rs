@@ -63,34 +63,40 @@ impl ProjectImages<'_> {
             }
 
             let running = deployed.services.iter().find(|running| name(running) == spec.name());
-            let survivor =
+            // If this deployment corrects a mistyped tag, the image of the tasks that still serve counts as deployed.
+            let before_mistake =
                 running.and_then(|running| logic::before_mistake(running, spec, deployed.tasks));
-            let running = DeployedImage::of(survivor.as_ref().or(running), spec, deployed.tasks);
-            let mut resolution = options.image_resolution();
-            if resolution == ImageResolution::Changed && stack.pulled_always.contains(spec.name()) {
-                resolution = ImageResolution::Always;
-            }
-            // With `--no-build`, the registry's image of the same name must not replace a deployed build.
-            if resolution == ImageResolution::Changed && stack.builds.contains_key(spec.name()) {
-                resolution = ImageResolution::Never;
-            }
+            let deployed_image =
+                DeployedImage::of(before_mistake.as_ref().or(running), spec, deployed.tasks);
+            let resolution = match options.image_resolution() {
+                ImageResolution::Changed if stack.pulled_always.contains(spec.name()) => {
+                    ImageResolution::Always
+                }
+                // With `--no-build`, the registry's image of the same name must not replace a deployed build.
+                ImageResolution::Changed if stack.builds.contains_key(spec.name()) => {
+                    ImageResolution::Never
+                }
+                requested => requested,
+            };
 
             let local = local_images.get(&named);
             if options.is_for_run
                 && resolution != ImageResolution::Always
-                && let Some(stored) = self.deployed_copy(local, &running)
+                && let Some(stored) = self.deployed_copy(local, &deployed_image)
             {
                 self.assign(&stored, spec);
                 continue;
             }
 
-            let found = self.find_one(spec, local, &running, resolution);
+            let found = self.find_one(spec, local, &deployed_image, resolution);
             found.await.map_err(|error| service.place.diagnostic(error))?;
 
-            // The name differs from the deployed one, so it would be resolved again, perhaps to another digest.
+            // The corrected name keeps the digest of the serving tasks. A new look-up could find another digest.
             let keeps_digest =
                 resolution != ImageResolution::Always && is_only_named(&service.spec);
-            if keeps_digest && let Some(pinned) = survivor.as_ref().and_then(logic::pinned_image) {
+            if keeps_digest
+                && let Some(pinned) = before_mistake.as_ref().and_then(logic::pinned_image)
+            {
                 pinned.apply(&mut service.spec);
             }
         }
@@ -109,6 +115,7 @@ impl ProjectImages<'_> {
         local?.was_pushed_as(stored).then(|| stored.clone())
     }
 
+    /// Gives one service its image: an admin's push unless the local build is newer, or else what `logic::choose` picks.
     async fn find_one(
         &mut self,
         spec: &mut ServiceSpec,

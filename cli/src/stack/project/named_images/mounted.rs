@@ -30,10 +30,8 @@ impl ProjectImages<'_> {
     ) -> Result<(), Error> {
         for service in &mut stack.services {
             let in_files = service.spec.clone();
-            let Some((named, container)) = in_files.container().zip(service.spec.container_mut())
-            else {
-                continue;
-            };
+            let Some(named) = in_files.container() else { continue };
+            let Some(container) = service.spec.container_mut() else { continue };
 
             container.remove_option(IMAGE_MOUNT);
             for mount in named.image_mounts() {

@@ -116,16 +116,17 @@ impl SentFolders {
             };
 
             for spec in users {
-                let own = deployed.get(spec.name());
-                let image = match (&choice, own) {
-                    (Some(_), _) => choice.as_ref(),
-                    (None, Some(own)) => own.as_ref(),
-                    // A new service names what the others name.
+                let deployed_image = deployed.get(spec.name());
+                let image = match (&choice, deployed_image) {
+                    (Some(chosen), _) => Some(chosen),
+                    (None, Some(kept)) => kept.as_ref(),
+                    // A new service gets the image of the deployed services that mount the volume.
                     (None, None) => deployed.values().flatten().next(),
                 };
                 let Some(image) = image else { continue };
 
-                if self.sent.contains_key(&folder.key) && own == Some(&choice) {
+                let is_spec_unchanged = deployed_image == Some(&choice);
+                if self.sent.contains_key(&folder.key) && is_spec_unchanged {
                     self.services_without_new_image.insert(spec.name().to_owned());
                 }
                 let container = spec.container_mut().expect("it mounts the volume");
@@ -183,7 +184,8 @@ impl SentFolders {
         Ok(())
     }
 
-    /// Returns the image for a volume; `None` if its services keep what they have.
+    /// Compares a folder with the copies of its volume on the nodes, pushes it if a copy needs it, and records what the
+    /// nodes must be told. Returns the image that fills the volume; `None` if its services keep their images.
     async fn choose_image(
         &mut self,
         images: &mut ProjectImages<'_>,
@@ -192,9 +194,11 @@ impl SentFolders {
         let FolderTarget { volume, folder, deployed, .. } = target;
         let key = &folder.key;
         let overwrites = self.overwritten.contains(key);
-        let may_stay = !deployed.is_empty() && !overwrites;
+        // Leaving a folder unsent spares running tasks, so it is pointless without a deployed service.
+        let may_stay_unsent = !deployed.is_empty() && !overwrites;
 
-        let Some(content) = read_content(folder, may_stay, &mut images.findings).await? else {
+        let Some(content) = read_content(folder, may_stay_unsent, &mut images.findings).await?
+        else {
             return Ok(None);
         };
         let mut question = target.question(&content, overwrites)?;
@@ -204,11 +208,11 @@ impl SentFolders {
             .map_err(|why| Error::Failed(format!("nothing was deployed, because {why}")))?;
         images.findings.extend(outcome::planned(key, &copies));
 
-        // Without a deployed service, there is no task to spare.
         let deployed_images = deployed.values().flatten().cloned().collect();
-        let stays_empty =
-            !content.has_files && copies.iter().any(|copy| copy.state() == State::Current);
-        let verdict = if !may_stay {
+        let has_copy = |state: State| copies.iter().any(|copy| copy.state() == state);
+        let stays_empty = !content.has_files && has_copy(State::Current);
+        let would_empty_volume = !content.has_files && has_copy(State::Outdated);
+        let verdict = if !may_stay_unsent {
             Verdict::Send
         } else if stays_empty {
             Verdict::Keep
@@ -219,7 +223,7 @@ impl SentFolders {
 
         if overwrites {
             images.findings.push(outcome::overwritten(key, volume));
-        } else if !content.has_files && copies.iter().any(|copy| copy.state() == State::Outdated) {
+        } else if would_empty_volume {
             images.findings.push(outcome::empty(key));
             return Ok(None);
         } else if content.has_files && !is_confirmed_later {

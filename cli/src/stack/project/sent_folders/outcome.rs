@@ -39,7 +39,9 @@ pub(super) fn planned(key: &str, copies: &[FolderComparison]) -> Vec<Finding> {
             }
         }
 
-        if let Some(paths) = merge.withheld.as_ref().filter(|_| copy.state() != State::Unknown) {
+        if copy.state() != State::Unknown
+            && let Some(paths) = &merge.withheld
+        {
             let message = format!(
                 "the changes of {} are not sent, because node {node} has data there",
                 listed(key, paths)
