@@ -119,7 +119,7 @@ pub(crate) async fn run_in_project(
 ) -> Result<(), Error> {
     match command {
         ProjectCommand::Up(flags) => Box::pin(up::run(flags, files, connection)).await,
-        ProjectCommand::Down(flags) => down::run(flags, files, connection).await,
+        ProjectCommand::Down(flags) => Box::pin(down::run(flags, files, connection)).await,
         ProjectCommand::Ps(flags) => ps::run(flags, files, connection).await,
         ProjectCommand::Status(flags) => deployments::status(flags, files, connection).await,
         ProjectCommand::Explain(flags) => deployments::explain(flags, files, connection).await,

@@ -74,7 +74,7 @@ pub(super) async fn run(
     }
 
     if flags.down_project {
-        down::run(DownProject::default(), files, connection).await?;
+        Box::pin(down::run(DownProject::default(), files, connection)).await?;
     }
     failure.map_or(Ok(()), |code| process::exit(code))
 }
