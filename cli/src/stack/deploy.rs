@@ -5,10 +5,9 @@ use compose::Stack;
 use protocol::{
     finding::{Finding, FindingCode},
     swarm::DeployStackRequest,
-    wire::{ServiceSpec, container_spec::PullOptions},
+    wire::container_spec::PullOptions,
 };
-use rollout::plan::replica_writers;
-use swarm_client::{self, Error, spec_warnings, writers::overlap_warning};
+use swarm_client::{self, Error, spec_warnings};
 
 use super::{
     aftermath, command_runner,
@@ -129,9 +128,6 @@ async fn attempt(
     };
     let deployment = Deployment::new(&stack, flags, request, &prepared, report);
     let outcome = deployment.run(client).await;
-    if let Err(error) = &outcome {
-        drop_repeated_warnings(&error.to_string(), &specs, &mut report.findings);
-    }
     if flags.manner.dry_run || report.changes.is_none() {
         return outcome.and(reading_check);
     }
@@ -152,6 +148,7 @@ async fn attempt(
     }
 
     let names = specs.iter().map(|spec| spec.name().to_owned()).collect();
+
     pulled.forget(&names)?;
 
     let mut routes = specs.iter().flat_map(|spec| &spec.http);
@@ -159,17 +156,6 @@ async fn attempt(
         project::check_served(client, &names).await?;
     }
     Ok(())
-}
-
-/// Drops the warning about the replicas of each service that is refused for the same reason.
-fn drop_repeated_warnings(error: &str, specs: &[&ServiceSpec], findings: &mut Vec<Finding>) {
-    for spec in specs {
-        let name = spec.name();
-        let is_refused = error.contains(&format!("{name}: {}", replica_writers::STATEMENT));
-        if is_refused && let Some(warning) = overlap_warning(spec) {
-            findings.retain(|finding| !finding.message.ends_with(&format!("{name}: {warning}")));
-        }
-    }
 }
 
 /// Adds the credentials of `docker login` to each service, so that nodes can pull private images.

@@ -139,7 +139,7 @@ pub(crate) async fn run_in_project(
         ProjectCommand::Rm(flags) => Box::pin(down::remove_stopped(flags, files, connection)).await,
         ProjectCommand::Scale(flags) => up::scale(flags, files, connection).await,
         ProjectCommand::Wait(flags) => Box::pin(wait::run(flags, files, connection)).await,
-        ProjectCommand::Build(flags) => images::build(flags, files, connection).await,
+        ProjectCommand::Build(flags) => Box::pin(images::build(flags, files, connection)).await,
         ProjectCommand::Pull(flags) => images::pull(flags, files, connection).await,
         ProjectCommand::Images(flags) => listings::images(flags, files, connection).await,
         ProjectCommand::Volumes(flags) => listings::volumes(flags, files, connection).await,

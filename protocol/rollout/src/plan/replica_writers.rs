@@ -20,14 +20,13 @@ pub fn of_change(
     let is_new = |mount: &&Mount| shared_before.iter().all(|old| old.source != mount.source);
 
     let store = unguarded_stores(wanted, image).into_iter().find(is_new)?;
-    let statement =
-        format!("{STATEMENT} in {}, which corrupts a database", WrittenData::named_by(store));
+    let statement = format!(
+        "its replicas would write to the same files in {}, which corrupts a database",
+        WrittenData::named_by(store)
+    );
     let finding = FindingCode::SecondWriter.of_service(wanted.name(), statement);
     Some(finding.with_remedy(REMEDY).as_harm())
 }
-
-/// The first words of the harm, by which a client recognises it in a refusal.
-pub const STATEMENT: &str = "its replicas would write to the same files";
 
 /// What to do about replicas that share a store.
 pub const REMEDY: &str = "keep one replica; if the program can share its files, put \

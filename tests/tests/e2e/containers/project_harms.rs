@@ -172,9 +172,6 @@ fn second_replica_of_a_database_is_refused_by_every_interface() {
         let refusal = refusal(&machine, line);
         assert_has(&refusal, "would write to the same files in volume shop_data");
         assert_has(&refusal, "--accept second-writer");
-        for warning in ["replicas write to", "have separate data"] {
-            assert!(!refusal.contains(warning), "{line} also warns: {refusal}");
-        }
     }
 
     let service = docker_api::get(&socket, "/services/shop_db");

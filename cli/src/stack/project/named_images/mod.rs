@@ -76,7 +76,9 @@ impl ProjectImages<'_> {
                 ImageResolution::Changed if stack.builds.contains_key(spec.name()) => {
                     ImageResolution::Never
                 }
-                requested => requested,
+                requested @ (ImageResolution::Always
+                | ImageResolution::Changed
+                | ImageResolution::Never) => requested,
             };
 
             let local = local_images.get(&named);

@@ -36,9 +36,9 @@ impl ProjectImages<'_> {
             container.remove_option(IMAGE_MOUNT);
             for mount in named.image_mounts() {
                 let deployed = deployed_image(running, &in_files, mount);
-                let found = self
-                    .reference_for(mount.image, in_files.clone(), &deployed, resolution)
-                    .await?;
+                let search =
+                    self.reference_for(mount.image, in_files.clone(), &deployed, resolution);
+                let found = Box::pin(search).await?;
                 container
                     .add_image_mount(&found, mount.subpath, mount.target)
                     .map_err(Error::Failed)?;
