@@ -1,3 +1,5 @@
+//! The sentences in the statuses of tasks, and the reasons that they stand for.
+
 use super::{PlacementFilter, Sentence, StatusReason, describe_exit, describe_taken_name};
 use crate::{
     objects,

@@ -122,6 +122,7 @@ async fn restarts_of_new_daemon(
 
     let mut restarts = Vec::new();
     tokio::select! {
+        biased;
         outcome = due.execute(&proxy, VERSION_MAX) => outcome.unwrap(),
         () = serve_engine(engine, status, &mut restarts) => {}
     }
