@@ -9,13 +9,16 @@ use std::{
 use protocol::{
     finding::FindingCode,
     project_path::volume_of,
-    swarm::MountPlace,
+    swarm::{
+        MountPlace, PreparationRefusal,
+        mount_source::{Declaration, Kind},
+        node_answers::Content,
+    },
     wire::{Mount, ServiceSpec, mount::Type},
 };
 
 use super::{
-    FileKind, MountPlanner, MountRefusal, deployed::MountChange, home::is_global,
-    rewrite::secret_of, sources::key_of,
+    MountPlanner, deployed::MountChange, home::is_global, rewrite::secret_of, sources::key_of,
 };
 
 /// The key of the project folder itself.
@@ -30,7 +33,10 @@ struct SharedSource<'s> {
 
 impl MountPlanner<'_> {
     /// Records a place for each source of these services whose data exists already.
-    pub(super) fn adopt_places(&mut self, specs: &[&ServiceSpec]) -> Result<(), MountRefusal> {
+    pub(super) fn adopt_places(
+        &mut self,
+        specs: &[&ServiceSpec],
+    ) -> Result<(), PreparationRefusal> {
         for spec in specs {
             self.adopt_folders(spec);
         }
@@ -83,19 +89,22 @@ impl MountPlanner<'_> {
     }
 
     /// Returns the volume that a restore has brought into a cluster without the record of the project.
-    fn unused_volume(&self, source: &SharedSource<'_>) -> Result<Option<MountPlace>, MountRefusal> {
+    fn unused_volume(
+        &self,
+        source: &SharedSource<'_>,
+    ) -> Result<Option<MountPlace>, PreparationRefusal> {
         let key = self.sources.key(source.mount);
         let volume = volume_of(self.project.stack, key);
 
-        match self
-            .facts
-            .unused_volumes
-            .get(&volume)
-            .filter(|_| self.sources.is_writable(source.mount))
-        {
-            None => Ok(None),
-            Some(Some(place)) => Ok(Some(place.clone())),
-            Some(None) => Err(MountRefusal {
+        let content = self.cluster.answers.unused_volumes.get(&volume);
+        let Some(content) = content.filter(|_| self.sources.is_writable(source.mount)) else {
+            return Ok(None);
+        };
+
+        match Content::try_from(*content).unwrap_or_default() {
+            Content::Folder => Ok(Some(MountPlace::default())),
+            Content::File => Ok(Some(MountPlace { is_file: true, ..Default::default() })),
+            Content::Unknown => Err(PreparationRefusal {
                 service: source.uses[0].0.name().to_owned(),
                 reason: format!(
                     "the data of {key} is in volume {volume}, whose node does not answer: try again"
@@ -128,8 +137,8 @@ impl MountPlanner<'_> {
         let Some((outer_key, outer)) = self.direct_folder_around(mount) else { return };
 
         let is_meant_as_source = outer_key == PROJECT_FOLDER
-            || self.kind_of(mount) == Some(FileKind::Other)
-            || self.declared.source.contains(&mount.source);
+            || self.is_file(mount)
+            || self.is_declared(mount, Declaration::Source);
         if is_meant_as_source {
             return;
         }
@@ -176,13 +185,13 @@ impl MountPlanner<'_> {
 
         // Files that are only read are source. So is most of a project folder, even if a service can write to all of it.
         let is_written_folder = self.sources.is_writable(mount)
-            && self.kind_of(mount) == Some(FileKind::Folder)
+            && self.kind_of(mount) == Some(Kind::Folder)
             && outer_key != PROJECT_FOLDER
-            && !self.declared.source.contains(&mount.source);
+            && !self.is_declared(mount, Declaration::Source);
 
         let path = Path::new(&outer.path).join(key.strip_prefix(outer_key).ok()?);
         let place = place_at(&outer.node_id, &path);
-        let is_live_folder = self.kind_of(mount) == Some(FileKind::Folder)
+        let is_live_folder = self.kind_of(mount) == Some(Kind::Folder)
             && outer_key != PROJECT_FOLDER
             && self.is_in_this_checkout(mount, &place);
 
@@ -254,15 +263,15 @@ impl MountPlanner<'_> {
 
     /// Returns the source of a service of an inactive profile that contains the source of a mount.
     fn inactive_writer_around(&self, mount: &Mount) -> Option<&str> {
-        let mut written = self.facts.unused_data_paths.iter().map(String::as_str);
+        let mut written = self.project.unused_data_paths.iter().map(String::as_str);
         written.find(|path| Path::new(&mount.source).starts_with(path))
     }
 
     /// Whether this checkout has no files for a mount, or declares them as data.
     fn has_no_source(&self, mount: &Mount) -> bool {
-        self.kind_of(mount) == Some(FileKind::Absent)
-            || self.facts.empty_folders.contains(&mount.source)
-            || self.declared.data.contains(&mount.source)
+        self.kind_of(mount) == Some(Kind::Absent)
+            || self.project.sources.get(&mount.source).is_some_and(|source| source.is_empty)
+            || self.is_declared(mount, Declaration::Data)
     }
 
     /// Whether nothing keeps a service from a node.
@@ -286,7 +295,9 @@ impl MountPlanner<'_> {
     ) -> bool {
         let key = self.sources.key(mount);
         let secret = secret_of(self.project.stack, key);
-        let mut secrets = self.facts.deployed_secrets.get(spec.name()).into_iter().flatten();
+        let deployed = self.cluster.project.service(spec.name());
+        let container = deployed.and_then(|service| service.spec.as_ref()?.container());
+        let mut secrets = container.into_iter().flat_map(|container| &container.secrets);
 
         let volume = volume_of(self.project.stack, key);
         let is_copy = |old: &Mount| {
@@ -299,7 +310,7 @@ impl MountPlanner<'_> {
         let mut mounts =
             self.cluster.deployed.get(spec.name()).into_iter().flat_map(|old| &old.mounts);
 
-        secrets.any(|name| name.starts_with(&secret)) || mounts.any(is_copy)
+        secrets.any(|old| old.secret_name.starts_with(&secret)) || mounts.any(is_copy)
     }
 
     /// Whether a service writes to a directly mounted folder around a place.

@@ -29,8 +29,8 @@ impl EngineNetwork<'_> {
 impl MountPlanner<'_> {
     fn engine_networks(&self, spec: &ServiceSpec) -> Vec<EngineNetwork<'_>> {
         let attachments = spec.task.iter().flat_map(|task| &task.networks);
-        let known = attachments
-            .filter_map(|attachment| self.facts.engine_networks.get_key_value(&attachment.target));
+        let networks = &self.cluster.answers.engine_networks;
+        let known = attachments.filter_map(|attachment| networks.get_key_value(&attachment.target));
 
         known.map(|(name, nodes)| EngineNetwork { name, nodes }).collect()
     }
@@ -89,9 +89,10 @@ impl MountPlanner<'_> {
     /// Whether a node has one of the named volumes of a service.
     fn has_volumes(&self, spec: &ServiceSpec, node: &Node) -> bool {
         let mounts = spec.task.iter().flat_map(|task| task.binding_mounts());
-        let mut holders = mounts.filter_map(|mount| self.facts.volume_holders.get(&mount.source));
+        let mut holders =
+            mounts.filter_map(|mount| self.cluster.answers.volume_holders.get(&mount.source));
 
-        holders.any(|node_ids| node_ids.contains(&node.id))
+        holders.any(|nodes| nodes.ids.contains(&node.id))
     }
 
     /// Fails if the home of a service lacks one of its engine networks.

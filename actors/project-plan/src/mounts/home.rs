@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use protocol::{
     fitness::Fitness,
-    swarm::MountPlace,
+    swarm::{MountPlace, mount_source::Kind},
     wire::{Mount, Node, ServiceSpec, service_spec::Mode},
 };
 
-use super::{FileKind, MountPlanner, RESET_ADVICE, node_needs::NeedsVerdict};
+use super::{MountPlanner, RESET_ADVICE, node_needs::NeedsVerdict};
 use rollout::{group::group_of, object::node};
 
 /// Whether a project has a port on one address and a service on the network of its node, which may call that port.
@@ -197,8 +197,7 @@ impl MountPlanner<'_> {
 
     /// Whether the source of a mount is a read-only file of the project that fits into a secret.
     fn is_sendable_file(&self, mount: &Mount) -> bool {
-        let is_small_file = self.kind_of(mount) == Some(FileKind::Other)
-            && !self.facts.large_files.contains(&mount.source);
+        let is_small_file = self.kind_of(mount) == Some(Kind::File);
 
         is_small_file && !self.sources.is_of_node(mount) && !self.sources.is_writable(mount)
     }
@@ -253,7 +252,7 @@ impl MountPlanner<'_> {
         let mut mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
 
         mounts.any(|mount| {
-            let is_new = self.cluster.new_folder_volumes.contains(&mount.source);
+            let is_new = self.cluster.answers.absent_volumes.contains(&mount.source);
             mount.is_folder_volume() && (is_new || has_home)
         })
     }

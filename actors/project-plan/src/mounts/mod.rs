@@ -28,14 +28,15 @@ use std::{
 use protocol::{
     finding::Finding,
     swarm::{
-        DirectMounts, FileUpload, FolderUpload, MissingPaths, MountPlace, NetworkNodes,
-        ProjectPath, ProjectRecord,
+        DirectMounts, FileUpload, FolderUpload, MountSource, NodeAnswers, PreparationRefusal,
+        ProjectRecord,
     },
     wire::{Mount, Node, ServiceSpec},
 };
 
 pub use self::deployed::{DeployedMounts, observe_tasks};
 use self::sources::Sources;
+use crate::DeployedProject;
 
 /// The way out that errors and warnings about places name.
 const RESET_ADVICE: &str =
@@ -46,38 +47,15 @@ pub struct ProjectFolder<'p> {
     /// The name of its stack.
     pub stack: &'p str,
     pub path: &'p Path,
-    /// The relative paths by which the files name the sources of bind mounts, by their absolute paths.
-    pub relative_sources: &'p BTreeMap<String, String>,
+    /// What the files say about the source of each bind mount, and what this machine has there, by its absolute path.
+    pub sources: &'p BTreeMap<String, MountSource>,
+    /// The sources without files to which services of inactive profiles write.
+    pub unused_data_paths: &'p [String],
     /// The services of the files that this deployment leaves out. They share sources and ports with the others.
     pub unselected: Vec<&'p ServiceSpec>,
-    /// What this machine has at the source of each bind mount, by its absolute path.
-    pub files: BTreeMap<String, FileFacts>,
-}
-
-/// The absolute sources of bind mounts that `x-swarm.files` covers.
-#[derive(Default)]
-pub struct DeclaredSources {
-    pub data: BTreeSet<String>,
-    pub source: BTreeSet<String>,
-}
-
-/// What a machine has at a path.
-pub struct FileFacts {
-    pub kind: FileKind,
-    /// The path without symbolic links.
-    pub resolved: String,
-}
-
-/// Whether a path exists, and can become a volume.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum FileKind {
-    Absent,
-    Folder,
-    Other,
 }
 
 /// What the plan needs to know about the cluster.
-#[derive(Default)]
 pub struct ClusterSnapshot<'c> {
     /// The oldest node comes first.
     pub nodes: &'c [Node],
@@ -89,34 +67,9 @@ pub struct ClusterSnapshot<'c> {
     pub resets_places: bool,
     /// The services that the stack has, by name.
     pub deployed: BTreeMap<String, DeployedMounts>,
-    /// The volumes of the project that stand for a folder of a node, and that no node has yet.
-    pub new_folder_volumes: BTreeSet<String>,
-}
-
-/// What else is known about the paths of a project.
-#[derive(Default)]
-pub struct PathFacts {
-    /// The nodes that lack the absolute paths which the project reads.
-    pub missing_paths: MissingPaths,
-    /// The sources that may not fit into a secret.
-    pub large_files: BTreeSet<String>,
-    /// The sources that are folders without a file at any depth, apart from dotfiles and the content of `.git`.
-    pub empty_folders: BTreeSet<String>,
-    /// The sources without files to which services of inactive profiles write.
-    pub unused_data_paths: Vec<String>,
-    /// The places for the volumes of the project that have data but no user, as after a restore, by the names of these volumes.
-    /// `None` if the node of a volume has not said what it holds.
-    pub unused_volumes: BTreeMap<String, Option<MountPlace>>,
-    /// The names of the secrets that each deployed service has.
-    pub deployed_secrets: BTreeMap<String, Vec<String>>,
-    /// The folders of other projects that a move has turned into volumes.
-    pub moved_paths: Vec<ProjectPath>,
-    /// The external networks that users have created in the engines of nodes, by their names.
-    pub engine_networks: BTreeMap<String, NetworkNodes>,
-    /// The IDs of the nodes that have each named volume of the services in those networks.
-    pub volume_holders: BTreeMap<String, BTreeSet<String>>,
-    /// The IDs of the nodes to which the leader has bound each volume, also while no task uses it.
-    pub bound_nodes: BTreeMap<String, BTreeSet<String>>,
+    pub project: &'c DeployedProject,
+    /// What the nodes have said about their paths, volumes and networks.
+    pub answers: &'c NodeAnswers,
 }
 
 /// What a deployment has to do beside writing the rewritten specs.
@@ -130,28 +83,17 @@ pub struct MountPlan {
     pub direct_mounts: Vec<DirectMounts>,
 }
 
-/// Why a service cannot be deployed.
-#[derive(Debug)]
-pub struct MountRefusal {
-    pub service: String,
-    pub reason: String,
-}
-
 /// Rewrites the mounts and constraints of a project's specs. Returns what else the deployment must do, and its findings.
 pub fn plan(
     project: &ProjectFolder<'_>,
     mut specs: Vec<&mut ServiceSpec>,
     cluster: &ClusterSnapshot<'_>,
-    declared: &DeclaredSources,
-    facts: &PathFacts,
-) -> Result<(MountPlan, Vec<Finding>), MountRefusal> {
+) -> Result<(MountPlan, Vec<Finding>), PreparationRefusal> {
     let wanted = Vec::from_iter(specs.iter().map(|spec| &**spec));
     let all = [&wanted[..], &project.unselected].concat();
     let mut planner = MountPlanner {
         project,
         cluster,
-        declared,
-        facts,
         group_members: together::group_members(&all),
         members_sharing_home: together::members_sharing_home(&all, &cluster.record),
         expected_nodes: BTreeMap::new(),
@@ -172,7 +114,7 @@ pub fn plan(
     for spec in &mut specs {
         let service = spec.name().to_owned();
         planner.add_nested_data(spec);
-        planner.add_service(spec).map_err(|reason| MountRefusal { service, reason })?;
+        planner.add_service(spec).map_err(|reason| PreparationRefusal { service, reason })?;
 
         planner.find_unplaced_host_gateway(spec);
     }
@@ -192,8 +134,6 @@ pub fn plan(
 struct MountPlanner<'p> {
     project: &'p ProjectFolder<'p>,
     cluster: &'p ClusterSnapshot<'p>,
-    declared: &'p DeclaredSources,
-    facts: &'p PathFacts,
     /// The names of the members of each group.
     group_members: BTreeMap<String, Vec<String>>,
     /// The members of groups whose recorded home is also that of another member.

@@ -6,10 +6,11 @@ use std::{collections::BTreeSet, path::Path};
 use protocol::{
     finding::FindingCode,
     project_path::volume_of,
+    swarm::mount_source::Kind,
     wire::{Mount, ServiceSpec},
 };
 
-use super::{FileKind, MountPlanner, home::is_global};
+use super::{MountPlanner, home::is_global};
 
 impl MountPlanner<'_> {
     /// Adds mounts so that a service sees live data inside its read-only folders. If it reads `./site`, and the data of
@@ -41,10 +42,10 @@ impl MountPlanner<'_> {
 
             // The engine cannot create a mount point in a read-only folder.
             let Some(container) = spec.container_mut() else { return };
-            if self.kind_of(&outer) == Some(FileKind::Absent) {
+            if self.kind_of(&outer) == Some(Kind::Absent) {
                 container.mounts.retain(|mount| *mount != outer);
             } else if self.cluster.local_node.is_some() {
-                nested.retain(|inner| self.kind_of(inner) == Some(FileKind::Folder));
+                nested.retain(|inner| self.kind_of(inner) == Some(Kind::Folder));
             }
             container.mounts.extend(nested);
         }
@@ -82,8 +83,7 @@ impl MountPlanner<'_> {
             let target = Path::new(&outer.target).join(rest).display().to_string();
             let inner = Mount { source: source.clone(), target, ..outer.clone() };
 
-            let is_folder =
-                matches!(self.kind_of(&inner), Some(FileKind::Folder | FileKind::Absent));
+            let is_folder = matches!(self.kind_of(&inner), Some(Kind::Folder | Kind::Absent));
             let is_covered =
                 nested.iter().any(|other| Path::new(source).starts_with(&other.source));
             if is_folder
@@ -102,9 +102,5 @@ impl MountPlanner<'_> {
         let is_recorded_elsewhere =
             self.recorded_place(mount).is_some_and(|place| !self.is_source_of(mount, &place.path));
         self.cluster.local_node.is_none() || is_recorded_elsewhere
-    }
-
-    pub(super) fn kind_of(&self, mount: &Mount) -> Option<FileKind> {
-        self.project.files.get(&mount.source).map(|file| file.kind)
     }
 }

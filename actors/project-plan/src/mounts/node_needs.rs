@@ -64,7 +64,8 @@ impl MountPlanner<'_> {
                 is_known && !has_address(node, address)
             }
             NodeNeed::Path(path) => {
-                let without_path = self.facts.missing_paths.nodes.get(path);
+                let missing = self.cluster.answers.missing_paths.as_ref();
+                let without_path = missing.and_then(|missing| missing.nodes.get(path));
                 without_path.is_some_and(|nodes| nodes.ids.contains(&node.id))
             }
         }
@@ -115,8 +116,10 @@ impl MountPlanner<'_> {
         let is_local = |node: &Node| self.cluster.local_node == Some(&node.id);
         let usable = suited.into_iter().filter(|node| node.gets_tasks_now() || is_local(node));
 
+        let missing = self.cluster.answers.missing_paths.as_ref();
         usable.min_by_key(|node| {
-            let is_silent = self.facts.missing_paths.silent_node_ids.contains(&node.id);
+            let is_silent =
+                missing.is_some_and(|missing| missing.silent_node_ids.contains(&node.id));
             (is_silent, self.other_members_on(spec, node), !is_local(node))
         })
     }

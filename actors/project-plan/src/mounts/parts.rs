@@ -6,10 +6,11 @@ use std::{path::Path, slice};
 use protocol::{
     fitness::Fitness,
     project_path::volume_of,
+    swarm::mount_source::Declaration,
     wire::{Mount, ServiceSpec},
 };
 
-use super::{FileKind, MountPlanner};
+use super::MountPlanner;
 
 impl MountPlanner<'_> {
     /// Decides whether a source without a recorded place is mounted from the volume of a folder around it, as `./data/logs`
@@ -20,8 +21,8 @@ impl MountPlanner<'_> {
         spec: &ServiceSpec,
         home: Option<&str>,
     ) -> Option<String> {
-        let is_file = self.kind_of(mount) == Some(FileKind::Other);
-        if is_file && !self.declared.data.contains(&mount.source) {
+        let is_file = self.is_file(mount);
+        if is_file && !self.is_declared(mount, Declaration::Data) {
             return None;
         }
 

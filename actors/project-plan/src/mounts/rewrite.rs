@@ -7,12 +7,14 @@ use protocol::{
     finding::FindingCode,
     project_path::volume_of,
     swarm::{
-        DirectMounts, FileUpload, FolderUpload, MountPlace, PlacedMount, ProjectPath, ServicePlaces,
+        DirectMounts, FileUpload, FolderUpload, MountPlace, PlacedMount, ProjectPath,
+        ServicePlaces,
+        mount_source::{Declaration, Kind},
     },
     wire::{ContainerSpec, Mount, ServiceSpec, mount::Type},
 };
 
-use super::{FileKind, MountPlanner, RESET_ADVICE};
+use super::{MountPlanner, RESET_ADVICE};
 use crate::facts::volume_mount::VolumePlace;
 
 /// How much of the name of a sent file's secret may precede its checksum. Later versions add a number.
@@ -138,7 +140,7 @@ impl MountPlanner<'_> {
     fn note_followed_sources(&mut self, spec: &ServiceSpec) {
         let of_project = || spec.bind_mounts().filter(|mount| !self.sources.is_of_node(mount));
         let data_behind_link = of_project().find(|mount| {
-            let is_linked = self.project.files[&mount.source].resolved != mount.source;
+            let is_linked = self.project.sources[&mount.source].resolved_path != mount.source;
             is_linked && self.recorded_place(mount).is_some_and(|place| place.path == mount.source)
         });
         if let Some(mount) = data_behind_link {
@@ -207,7 +209,7 @@ impl MountPlanner<'_> {
     ) -> Result<Replacement, String> {
         // `volume move` may have made a volume of a file. If the user now declares it as source, it is sent again.
         let is_source_again =
-            |place: &MountPlace| place.is_file && self.declared.source.contains(&mount.source);
+            |place: &MountPlace| place.is_file && self.is_declared(mount, Declaration::Source);
         let recorded = self.recorded_place(mount).filter(|place| !is_source_again(place)).cloned();
 
         match recorded {
@@ -232,12 +234,12 @@ impl MountPlanner<'_> {
         }
 
         let key = self.sources.key(mount);
-        let file = &self.project.files[&mount.source];
+        let file = &self.project.sources[&mount.source];
         let is_writable = self.sources.is_writable(mount);
         if self.is_local(home) || self.sources.is_of_node(mount) {
             // A link such as `current` may later lead to another release, and data must not follow it.
             let holds_project_data = is_writable && !self.sources.is_of_node(mount);
-            let path = if holds_project_data { &file.resolved } else { &mount.source };
+            let path = if holds_project_data { &file.resolved_path } else { &mount.source };
             let node_id = home.unwrap_or_default().to_owned();
             return Ok(Replacement::Path(MountPlace {
                 node_id,
@@ -248,14 +250,16 @@ impl MountPlanner<'_> {
 
         // The tasks run on another machine, so data becomes a volume, and all else is sent as a secret.
         let may_be_absent = mount.bind_options.is_some_and(|options| options.createmountpoint);
-        match file.kind {
-            FileKind::Absent if may_be_absent => Ok(Replacement::Volume(MountPlace::default())),
-            FileKind::Absent => Err(format!("{key} does not exist: create it")),
-            FileKind::Folder if is_writable => Ok(Replacement::Volume(MountPlace::default())),
-            FileKind::Other if is_writable && self.declared.data.contains(&mount.source) => {
+        match file.kind() {
+            Kind::Absent if may_be_absent => Ok(Replacement::Volume(MountPlace::default())),
+            Kind::Absent => Err(format!("{key} does not exist: create it")),
+            Kind::Folder if is_writable => Ok(Replacement::Volume(MountPlace::default())),
+            Kind::File | Kind::LargeFile
+                if is_writable && file.declaration() == Declaration::Data =>
+            {
                 Ok(Replacement::Volume(MountPlace { is_file: true, ..Default::default() }))
             }
-            FileKind::Folder | FileKind::Other => Ok(Replacement::Secret),
+            Kind::Folder | Kind::File | Kind::LargeFile => Ok(Replacement::Secret),
         }
     }
 
@@ -281,7 +285,7 @@ impl MountPlanner<'_> {
         let present = present.unwrap_or(&recorded.path).clone();
 
         let exists_here =
-            self.is_local(home) && self.project.files[&mount.source].kind != FileKind::Absent;
+            self.is_local(home) && self.project.sources[&mount.source].kind() != Kind::Absent;
         if !exists_here || self.is_source_of(mount, &present) {
             return MountPlace { path: present, ..recorded };
         }
@@ -299,7 +303,7 @@ impl MountPlanner<'_> {
 
     /// Whether a path is the source of a mount, with or without its links.
     pub(super) fn is_source_of(&self, mount: &Mount, path: &str) -> bool {
-        let resolved = &self.project.files[&mount.source].resolved;
+        let resolved = &self.project.sources[&mount.source].resolved_path;
         [&mount.source, resolved].into_iter().any(|source| Path::new(source) == Path::new(path))
     }
 
@@ -332,7 +336,7 @@ impl MountPlanner<'_> {
         // Another project may have moved its data from this path into a volume.
         let is_original =
             |moved: &&ProjectPath| home == Some(&moved.node_id) && moved.provides(&path);
-        if let Some(moved) = self.facts.moved_paths.iter().find(is_original) {
+        if let Some(moved) = self.cluster.project.moved_paths.iter().find(is_original) {
             let statement = format!(
                 "{key} is outdated, because the project {} has moved that data to volume {}",
                 moved.project,
@@ -357,8 +361,8 @@ impl MountPlanner<'_> {
         let key = if is_part { &place.part_of } else { own_key };
         let volume = volume_of(self.project.stack, key);
 
-        let is_declared_data = self.declared.data.contains(&mount.source);
-        let is_data_file = is_declared_data && self.kind_of(&mount) == Some(FileKind::Other);
+        let is_declared_data = self.is_declared(&mount, Declaration::Data);
+        let is_data_file = is_declared_data && self.is_file(&mount);
         if is_data_file && place.is_folder_with_own_volume() {
             return Err(format!(
                 "{key} was first deployed as a folder: give the file another name, and mount that"

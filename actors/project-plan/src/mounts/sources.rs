@@ -7,10 +7,14 @@ use std::{
 
 use protocol::{
     local_volume::is_system_path,
+    swarm::{
+        MountSource,
+        mount_source::{Declaration, Kind},
+    },
     wire::{Mount, ServiceSpec},
 };
 
-use super::{DeployedMounts, ProjectFolder};
+use super::{DeployedMounts, MountPlanner, ProjectFolder};
 
 /// Whether a spec mounts exactly this path, and can write to it.
 pub(super) fn writes_to(spec: &ServiceSpec, path: &str) -> bool {
@@ -87,6 +91,23 @@ impl Sources {
     }
 }
 
+impl MountPlanner<'_> {
+    /// Returns what the machine with the project's folder has at the source of a mount.
+    pub(super) fn kind_of(&self, mount: &Mount) -> Option<Kind> {
+        self.project.sources.get(&mount.source).map(MountSource::kind)
+    }
+
+    pub(super) fn is_file(&self, mount: &Mount) -> bool {
+        matches!(self.kind_of(mount), Some(Kind::File | Kind::LargeFile))
+    }
+
+    /// Whether `x-swarm.files` says this about the source of a mount.
+    pub(super) fn is_declared(&self, mount: &Mount, declaration: Declaration) -> bool {
+        let source = self.project.sources.get(&mount.source);
+        source.is_some_and(|source| source.declaration() == declaration)
+    }
+}
+
 /// Returns the paths of nodes that contain a writable source, or lie inside one. Their readers need the node of the
 /// writer. The root folder is left out, because monitoring tools mount it on every node.
 fn overlapping_node_paths(
@@ -108,7 +129,7 @@ fn overlapping_node_paths(
 
 /// Returns the name of a source that is the same in every checkout: `./data`, `../shared`, `~/data` or `/srv`.
 pub(super) fn key_of(source: &str, project: &ProjectFolder<'_>) -> String {
-    let written = project.relative_sources.get(source);
+    let written = project.sources.get(source).and_then(|found| found.written_path.as_ref());
 
     let is_in_home_folder = written.is_some_and(|written| written.starts_with('~'));
     if !is_in_home_folder && let Some(key) = relative_key(source, written.is_some(), project.path) {

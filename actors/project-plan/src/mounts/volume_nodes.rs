@@ -48,7 +48,8 @@ impl MountPlanner<'_> {
 
     /// Returns the known nodes of some volumes. A removed node does not count.
     pub(super) fn holders_of(&self, volumes: &[String]) -> BTreeSet<&str> {
-        let bound = volumes.iter().filter_map(|volume| self.facts.bound_nodes.get(volume));
+        let bound =
+            volumes.iter().filter_map(|volume| self.cluster.project.bound_nodes.get(volume));
         let mut node_ids = BTreeSet::from_iter(bound.flatten().map(String::as_str));
         if node_ids.is_empty() {
             let expected = volumes.iter().filter_map(|volume| self.expected_nodes.get(volume));

@@ -46,7 +46,7 @@ impl MountPlanner<'_> {
         let services = self.plan.direct_mounts.iter();
         for source_text in services.flat_map(|service| &service.read_only_sources) {
             let source = Path::new(source_text);
-            let resolved = Path::new(&self.project.files[source_text].resolved);
+            let resolved = Path::new(&self.project.sources[source_text].resolved_path);
 
             for (outer, outer_key) in &self.sources.keys {
                 let Some(place) = self.plan.record.places.get(outer_key) else { continue };
@@ -84,8 +84,8 @@ impl MountPlanner<'_> {
                 continue;
             }
 
-            let Some(facts) = self.project.files.get(&mount.source) else { continue };
-            if let Ok(inner) = Path::new(&facts.resolved).strip_prefix(self.project.path) {
+            let Some(facts) = self.project.sources.get(&mount.source) else { continue };
+            if let Ok(inner) = Path::new(&facts.resolved_path).strip_prefix(self.project.path) {
                 let statement = format!(
                     "{key} is a path of the node and is not sent, because it leads into this \
                      project only through a symbolic link"
@@ -106,10 +106,10 @@ impl MountPlanner<'_> {
 
         let mut keys_by_real_path = BTreeMap::new();
         for folder in folders {
-            let Some(facts) = self.project.files.get(&folder.source) else { continue };
+            let Some(facts) = self.project.sources.get(&folder.source) else { continue };
 
             let key = &folder.key;
-            let first_key = *keys_by_real_path.entry(&facts.resolved).or_insert(key);
+            let first_key = *keys_by_real_path.entry(&facts.resolved_path).or_insert(key);
             if first_key != key && self.is_new_source(key) {
                 let message = format!(
                     "{first_key} and {key} are one folder on this machine, but separate volumes \
