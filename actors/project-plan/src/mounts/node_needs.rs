@@ -80,7 +80,7 @@ impl MountPlanner<'_> {
         self.needs(spec).into_iter().all(|need| !self.lacks(node, need))
     }
 
-    fn candidates(&self, spec: &ServiceSpec) -> Vec<&Node> {
+    pub(super) fn candidates(&self, spec: &ServiceSpec) -> Vec<&Node> {
         self.cluster
             .nodes
             .iter()

@@ -4,7 +4,6 @@
 use std::{path::Path, slice};
 
 use protocol::{
-    fitness::Fitness,
     project_path::volume_of,
     swarm::mount_source::Declaration,
     wire::{Mount, ServiceSpec},
@@ -71,8 +70,7 @@ impl MountPlanner<'_> {
     }
 
     pub(super) fn all_nodes_mount_inner_folders(&self, spec: &ServiceSpec) -> bool {
-        let suitable =
-            self.cluster.nodes.iter().filter(|node| node.fitness_for(spec) >= Fitness::StartsLater);
+        let suitable = self.candidates(spec).into_iter();
         let nodes = Vec::from_iter(suitable.filter_map(|node| node.description.as_ref()));
 
         !nodes.is_empty() && nodes.iter().all(|node| node.mounts_inner_folders())
