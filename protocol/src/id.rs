@@ -19,12 +19,14 @@ pub const ID_CHARS: usize = 25;
 const RANDOM_BYTES: usize = 17;
 
 /// The id of an object of any kind.
-#[derive(Clone)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Id(Representation);
 
-#[derive(Clone)]
+/// Each text has exactly one form, so equal texts have equal forms.
+#[derive(Clone, Default, PartialEq, Eq)]
 enum Representation {
     /// No text.
+    #[default]
     Empty,
     /// Exactly [`ID_CHARS`] bytes of ASCII.
     Inline([u8; ID_CHARS]),
@@ -77,27 +79,6 @@ impl From<&str> for Id {
         }
     }
 }
-
-impl Default for Id {
-    fn default() -> Self {
-        Self(Representation::Empty)
-    }
-}
-
-impl PartialEq for Id {
-    fn eq(&self, other: &Self) -> bool {
-        match (&self.0, &other.0) {
-            (Representation::Empty, Representation::Empty) => true,
-            (Representation::Inline(left), Representation::Inline(right)) => left == right,
-            (Representation::Foreign(left), Representation::Foreign(right)) => left == right,
-            (Representation::Empty | Representation::Inline(_) | Representation::Foreign(_), _) => {
-                false
-            }
-        }
-    }
-}
-
-impl Eq for Id {}
 
 impl PartialOrd for Id {
     #[inline]
