@@ -29,12 +29,13 @@ impl Service {
     /// Makes the spec of `version` the stable one. The current and the previous spec need no
     /// `copy`.
     pub fn set_stable(&mut self, version: u64, copy: Option<ServiceSpec>) {
-        self.stable = Some(self.stable_record(version, copy));
+        let workload = self.workload().cloned().map(Box::new);
+        self.stable = Some(Arc::new(StableSpec { spec: copy, version, workload }));
     }
 
     /// Makes the current spec the stable one.
     pub fn mark_current_stable(&mut self) {
-        self.stable = Some(self.current_as_stable());
+        self.set_stable(self.spec_version.unwrap_or_default(), None);
     }
 
     /// Forgets the stable spec. If the field also carries a workload status, the field cannot be
@@ -45,19 +46,6 @@ impl Service {
         } else {
             self.stable = None;
         }
-    }
-
-    /// Builds a value for `Service.stable` that names `version` as stable, with `spec` as its optional
-    /// copy. The value carries the service's present workload status, so that storing it does not lose
-    /// the status.
-    pub fn stable_record(&self, version: u64, spec: Option<ServiceSpec>) -> Arc<StableSpec> {
-        Arc::new(StableSpec { spec, version, workload: self.workload().cloned().map(Box::new) })
-    }
-
-    /// Builds a value for `Service.stable` that names the current spec as stable, and so needs no copy
-    /// of it.
-    pub fn current_as_stable(&self) -> Arc<StableSpec> {
-        self.stable_record(self.spec_version.unwrap_or_default(), None)
     }
 
     /// Changes the present spec, and all to which the service can be rolled back, including the copy of the stable one.
@@ -84,8 +72,11 @@ impl Service {
     /// Returns the workload status to change it. The status needs a record to carry it, so a
     /// service without a stable spec gets its current spec as the stable one.
     pub fn workload_mut(&mut self) -> &mut WorkloadStatus {
-        let record = self.stable.take().unwrap_or_else(|| self.current_as_stable());
-        let record = Arc::make_mut(self.stable.insert(record));
+        if self.stable.is_none() {
+            self.mark_current_stable();
+        }
+
+        let record = Arc::make_mut(self.stable.get_or_insert_default());
         record.workload.get_or_insert_default()
     }
 
