@@ -27,8 +27,7 @@ impl EngineVolumes {
             return Ok(NodeObjects { task_ids, ..Default::default() });
         }
 
-        let found =
-            self.ask_engine(wanted).await.map_err(|error| StorageError(error.to_string()))?;
+        let found = self.ask_engine(wanted).await?;
         Ok(NodeObjects { task_ids, ..found })
     }
 

@@ -12,7 +12,7 @@ use crate::{
     mounts::folder_places::FolderPlaces,
     observed_container::ObservedContainer,
     read,
-    volumes::{failed, used_by},
+    volumes::used_by,
 };
 
 /// A container that can write to the volumes, whether or not it runs.
@@ -39,9 +39,8 @@ impl EngineVolumes {
         let Some(replaced_at) = places.replaced_at(Path::new(&path.path)) else { return Ok(false) };
 
         for writer in list_writers(&self.node, slice::from_ref(listed)).await? {
-            let container = ObservedContainer::look(&self.node.engine, &writer.id).await;
-            let running =
-                container.map_err(|error| failed(&error))?.filter(ObservedContainer::is_running);
+            let container = ObservedContainer::look(&self.node.engine, &writer.id).await?;
+            let running = container.filter(ObservedContainer::is_running);
 
             if running
                 .and_then(|running| running.started)
@@ -60,13 +59,13 @@ pub(crate) async fn list_writers(
     volumes: &[LocalVolume],
 ) -> Result<Vec<Writer>, StorageError> {
     let options = ListContainersOptions { all: true, ..Default::default() };
-    let listed = read(&node.engine, |docker| answers::list_containers(docker, options)).await;
+    let listed = read(&node.engine, |docker| answers::list_containers(docker, options)).await?;
 
     let mut by_name =
         BTreeMap::from_iter(volumes.iter().map(|volume| (volume.name.clone(), volume.clone())));
     let mut writers = Vec::new();
 
-    for container in listed.map_err(|error| failed(&error))? {
+    for container in listed {
         let mut volumes = BTreeMap::new();
         for mount in items(&container["Mounts"]).filter(|mount| mount["RW"] == true) {
             if let Some(volume) = used_by(mount, &mut by_name) {

@@ -50,8 +50,7 @@ impl EngineVolumes {
             return Ok(false);
         }
 
-        let is_engine_unused = self.is_engine_unused().await.map_err(|error| failed(&error))?;
-        Ok(!is_engine_unused)
+        Ok(!self.is_engine_unused().await?)
     }
 
     /// Creates a volume with the label of this executor unless it exists, and returns its
@@ -73,8 +72,7 @@ impl EngineVolumes {
             answers::accepted(docker.create_volume(request).await)?;
             answers::get(docker, &target).await
         };
-        let created =
-            self.node.engine.call(CALL_TIMEOUT, create).await.map_err(|error| failed(&error))?;
+        let created = self.node.engine.call(CALL_TIMEOUT, create).await?;
 
         let path = PathBuf::from(text(&created["Mountpoint"]));
         if !path.is_absolute() {
@@ -90,8 +88,7 @@ impl EngineVolumes {
             return Ok(Vec::new());
         }
 
-        let found = read(&self.node.engine, |docker| answers::get(docker, "/volumes")).await;
-        let found = found.map_err(|error| failed(&error))?;
+        let found = read(&self.node.engine, |docker| answers::get(docker, "/volumes")).await?;
         let volumes = items(&found["Volumes"])
             .filter_map(local_volume)
             .filter(|volume| !volume.is_foreign || names.contains(&*volume.name));
@@ -104,7 +101,7 @@ impl EngineVolumes {
         volumes: Vec<LocalVolume>,
     ) -> Result<Vec<LocalVolume>, StorageError> {
         let mut by_name = volumes.into_iter().map(|volume| (volume.name.clone(), volume)).collect();
-        self.add_users(&mut by_name).await.map_err(|error| failed(&error))?;
+        self.add_users(&mut by_name).await?;
         Ok(by_name.into_values().collect())
     }
 
@@ -176,7 +173,7 @@ impl EngineVolumes {
         match read(&self.node.engine, |docker| answers::get(docker, &target)).await {
             Ok(found) => Ok(local_volume(&found)),
             Err(error) if error.is_not_found() => Ok(None),
-            Err(error) => Err(failed(&error)),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -239,7 +236,7 @@ impl EngineVolumes {
         let remove = |docker: Docker| async move {
             docker.remove_volume(&name, None::<RemoveVolumeOptions>).await
         };
-        self.node.engine.call(CALL_TIMEOUT, remove).await.map_err(|error| failed(&error))
+        Ok(self.node.engine.call(CALL_TIMEOUT, remove).await?)
     }
 }
 
@@ -290,8 +287,4 @@ fn local_volume(listed: &Value) -> Option<LocalVolume> {
         is_foreign: owner.as_deref() != Some(OWNER),
         ..LocalVolume::default()
     })
-}
-
-pub(super) fn failed(error: &EngineError) -> StorageError {
-    StorageError(error.to_string())
 }

@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use actors_agent::agent::traits::ExecutorError;
+use actors_agent::agent::traits::{ExecutorError, StorageError};
 use bollard::{API_DEFAULT_VERSION, BollardRequest, ClientVersion, Docker, errors::Error};
 use http::{Uri, uri::PathAndQuery};
 use protocol::address::Address;
@@ -111,6 +111,12 @@ impl From<EngineError> for ExecutorError {
             }
             EngineError::Refused { .. } => Self::Failed(text),
         }
+    }
+}
+
+impl From<EngineError> for StorageError {
+    fn from(error: EngineError) -> Self {
+        Self(error.to_string())
     }
 }
 

@@ -26,7 +26,6 @@ use crate::{
         journal_folder::{FileAtExit, JournalFolder},
     },
     volume_writers::{Writer, list_writers},
-    volumes::failed,
 };
 
 /// The writers of some volumes while they are paused. Dropping this continues them.
@@ -78,7 +77,7 @@ impl EngineVolumes {
         };
 
         for id in &paused.paused_ids {
-            freezer::pause(&self.node.engine, id).await.map_err(|error| failed(&error))?;
+            freezer::pause(&self.node.engine, id).await?;
         }
         Ok(paused)
     }
