@@ -14,6 +14,7 @@ use super::{
     NodeEngine,
     engine::answers::{self, text},
     engine::{Engine, EngineError},
+    look_up,
     observed_container::{AnonymousVolumes, ObservedContainer},
     plan::{NODE_LABEL, OWNER, OWNER_LABEL, TASK_LABEL},
     read,
@@ -178,9 +179,6 @@ async fn is_inherited(
 ) -> Result<bool, EngineError> {
     let Some(image) = image else { return Ok(false) };
     let target = format!("/images/{image}/json");
-    match read(engine, |docker| answers::get(docker, &target)).await {
-        Ok(image) => Ok(image["Config"]["Labels"][TASK_LABEL] == task),
-        Err(error) if error.is_not_found() => Ok(false),
-        Err(error) => Err(error),
-    }
+    let found = look_up(engine, &target).await?;
+    Ok(found.is_some_and(|image| image["Config"]["Labels"][TASK_LABEL] == task))
 }

@@ -44,6 +44,7 @@ use protocol::{
     id::TaskId,
     wire::{self, task_spec::Runtime},
 };
+use serde_json::Value;
 use tokio::{
     sync::{Semaphore, watch},
     time::sleep,
@@ -55,7 +56,7 @@ use self::{
     controller::DockerController,
     description::engine_report::{EngineReport, ask_description},
     engine::events::ContainerEvents,
-    engine::{Engine, EngineError},
+    engine::{Engine, EngineError, answers},
     images::Images,
     images::pulled_images::PulledImages,
     networks::EngineNetworks,
@@ -319,6 +320,15 @@ where
     F: Future<Output = Result<T, Error>>,
 {
     engine.call(CALL_TIMEOUT, call).await.map_err(|error| unread(engine, error))
+}
+
+/// Reads the object at a path of the engine's API. Returns `None` if it does not exist.
+async fn look_up(engine: &Engine, target: &str) -> Result<Option<Value>, EngineError> {
+    match engine.call(CALL_TIMEOUT, |docker| answers::get(docker, target)).await {
+        Ok(found) => Ok(Some(found)),
+        Err(error) if error.is_not_found() => Ok(None),
+        Err(error) => Err(unread(engine, error)),
+    }
 }
 
 /// Returns the error of a call that only reads. One of the engine counts as no answer, because it

@@ -26,6 +26,7 @@ use super::{
     CALL_TIMEOUT, JournaledFile, NodeEngine,
     engine::EngineError,
     engine::answers::{self, items, pairs, text},
+    look_up,
     plan::{NODE_LABEL, OWNER, OWNER_LABEL, TASK_LABEL},
     read, sent_folder,
 };
@@ -170,11 +171,7 @@ impl EngineVolumes {
     /// Returns one volume without its users, even if no task has created it. The caller has checked the name.
     pub async fn locate(&self, name: &str) -> Result<Option<LocalVolume>, StorageError> {
         let target = format!("/volumes/{name}");
-        match read(&self.node.engine, |docker| answers::get(docker, &target)).await {
-            Ok(found) => Ok(local_volume(&found)),
-            Err(error) if error.is_not_found() => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+        Ok(look_up(&self.node.engine, &target).await?.as_ref().and_then(local_volume))
     }
 
     /// Compares a volume with the folder that a deployment sends. The caller has checked the name.

@@ -15,12 +15,8 @@ use serde_json::Value;
 
 use super::{Attachment, AttachmentState, REQUEST_OPTION};
 use crate::{
-    CALL_TIMEOUT,
-    engine::EngineError,
-    engine::answers::{self, text},
-    observed_container::ObservedContainer,
-    plan::TASK_LABEL,
-    read,
+    CALL_TIMEOUT, engine::EngineError, engine::answers::text, look_up,
+    observed_container::ObservedContainer, plan::TASK_LABEL,
 };
 
 /// The size from which a `hosts` is not read. Its container can write any amount to it.
@@ -65,11 +61,7 @@ impl Attachment {
 
         // The container may have been removed or disconnected since it was listed.
         let target = format!("/containers/{}/json", text(&listed["Id"]));
-        match read(&self.node.engine, |docker| answers::get(docker, &target)).await {
-            Ok(inspected) => Ok(is_user(&inspected).then_some(inspected)),
-            Err(error) if error.is_not_found() => Ok(None),
-            Err(error) => Err(error),
-        }
+        Ok(look_up(&self.node.engine, &target).await?.filter(is_user))
     }
 
     /// Whether a container in the network is the one that this attachment is for.

@@ -11,10 +11,10 @@ use super::TaskContainer;
 use crate::{
     CALL_TIMEOUT,
     engine::EngineError,
-    engine::answers::{self, text},
+    engine::answers::text,
+    look_up,
     observed_container::{ContainerPhase, ObservedContainer},
     plan::{NAME_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, SERVICE_LABEL},
-    read,
 };
 
 const STACK_LABEL: &str = "com.docker.stack.namespace";
@@ -64,14 +64,10 @@ impl TaskContainer {
     /// Inspects the container with a name.
     async fn holder_of(&self, name: &str) -> Result<Option<Value>, EngineError> {
         let target = format!("/containers/{name}/json");
-        match read(&self.node.engine, |docker| answers::get(docker, &target)).await {
-            // A name such as `db` also finds a container whose ID begins with it.
-            Ok(found) => {
-                Ok((text(&found["Name"]).trim_start_matches('/') == name).then_some(found))
-            }
-            Err(error) if error.is_not_found() => Ok(None),
-            Err(error) => Err(error),
-        }
+        let found = look_up(&self.node.engine, &target).await?;
+
+        // A name such as `db` also finds a container whose ID begins with it.
+        Ok(found.filter(|found| text(&found["Name"]).trim_start_matches('/') == name))
     }
 
     fn claim_against(&self, own: &ObservedContainer, holder: &Value) -> NameClaim {

@@ -18,7 +18,7 @@ use protocol::{cluster_image::FILL_FOLDER, container_option::VolumeFill, remedy}
 
 use crate::{
     NodeEngine, engine::EngineError, engine::answers, engine::unfinished_request::CHANGE_TIMEOUT,
-    images::cluster_images::send, plan::local_name, read,
+    images::cluster_images::send, look_up, plan::local_name,
 };
 
 /// The images of the cluster need no credentials of a registry.
@@ -132,11 +132,7 @@ impl<'a> VolumeFiller<'a> {
 
     /// Whether the engine has the object at a path of its API.
     async fn engine_has(&self, path: &str) -> Result<bool, EngineError> {
-        match read(&self.node.engine, |docker| answers::get(docker, path)).await {
-            Ok(_) => Ok(true),
-            Err(error) if error.is_not_found() => Ok(false),
-            Err(error) => Err(error),
-        }
+        Ok(look_up(&self.node.engine, path).await?.is_some())
     }
 
     /// Returns an error after which the agent prepares the task again.

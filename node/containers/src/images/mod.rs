@@ -18,7 +18,7 @@ use std::{
 use actors_agent::agent::traits::ExecutorError;
 use actors_runtime::supervision::ExponentialBackoff;
 use bollard::{
-    Docker, auth::DockerCredentials, errors::Error, query_parameters::CreateImageOptionsBuilder,
+    auth::DockerCredentials, errors::Error, query_parameters::CreateImageOptionsBuilder,
 };
 use futures_util::TryStreamExt;
 use http::Method;
@@ -42,8 +42,8 @@ use crate::{
     images::pull_error::pull_error,
     images::pull_progress::PullProgress,
     images::pulled_images::{PulledImages, SUCCESS_VALIDITY},
+    look_up,
     plan::local_name,
-    read,
 };
 
 /// The maximum duration of a pull. The engine keeps the finished parts for the next one.
@@ -453,12 +453,8 @@ pub(crate) async fn declared_volumes(
 ) -> Result<Option<ImagePaths>, EngineError> {
     let target = format!("/images/{}/json", local_name(image));
 
-    match read(engine, |docker: Docker| answers::get(docker, &target)).await {
-        Ok(found) => {
-            let declared = DeclaredVolumes::new(answers::keys(&found["Config"]["Volumes"]));
-            Ok(Some(ImagePaths { paths: declared.paths }))
-        }
-        Err(error) if error.is_not_found() => Ok(None),
-        Err(error) => Err(error),
-    }
+    let Some(found) = look_up(engine, &target).await? else { return Ok(None) };
+
+    let declared = DeclaredVolumes::new(answers::keys(&found["Config"]["Volumes"]));
+    Ok(Some(ImagePaths { paths: declared.paths }))
 }

@@ -28,12 +28,12 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use self::declared::declared_volumes;
 use crate::{
     CALL_TIMEOUT,
-    engine::answers::{self, items, text},
+    engine::answers::{items, text},
     engine::{Engine, EngineError},
+    look_up,
     observed_container::check::ObservedCheck,
     observed_container::manual_changes::ChangeableSettings,
     plan::INGRESS_LABEL,
-    read,
 };
 
 /// How long the engine may take to end a container that it has killed.
@@ -106,11 +106,7 @@ impl ObservedContainer {
     /// Looks at a container by its ID. Returns `None` if it does not exist.
     pub(crate) async fn look(engine: &Engine, id: &str) -> Result<Option<Self>, EngineError> {
         let target = format!("/containers/{id}/json");
-        match read(engine, |docker| answers::get(docker, &target)).await {
-            Ok(container) => Ok(Some(Self::new(&container))),
-            Err(error) if error.is_not_found() => Ok(None),
-            Err(error) => Err(error),
-        }
+        Ok(look_up(engine, &target).await?.as_ref().map(Self::new))
     }
 
     /// Whether it has processes.

@@ -41,9 +41,9 @@ use self::{
 use crate::{
     EngineAddress, NodeEngine,
     engine::EngineError,
-    engine::answers::{self, keys, text},
+    engine::answers::{keys, text},
     engine::confinement::Confinement,
-    read,
+    look_up,
 };
 
 /// The largest image that a starting task downloads only to recognize the content of its volume. A deployment has
@@ -160,10 +160,7 @@ async fn recognize(node: &NodeEngine, folder: &VolumeFolder, image: &str, bytes_
 
 async fn find(node: &NodeEngine, volume: &str) -> Result<FoundVolume, EngineError> {
     let target = format!("/volumes/{volume}");
-    let found = match read(&node.engine, |docker| answers::get(docker, &target)).await {
-        Err(error) if error.is_not_found() => return Ok(FoundVolume::Absent),
-        found => found?,
-    };
+    let Some(found) = look_up(&node.engine, &target).await? else { return Ok(FoundVolume::Absent) };
 
     let data = PathBuf::from(text(&found["Mountpoint"]));
     let is_plain = found["Driver"] == "local" && keys(&found["Options"]).next().is_none();
