@@ -12,7 +12,7 @@ use protocol::{
 use crate::{
     bindings::{VolumeUser, has_image_volumes},
     pull::only_pulls,
-    scheduler::{Filter, avoided_nodes},
+    scheduler::{avoided_nodes, first_failure_on},
     singleton::is_singleton,
     spec::satisfies_constraints,
 };
@@ -50,14 +50,14 @@ fn is_bound(view: &View, task: &Task) -> bool {
 pub fn plan_release(view: &View, task: &Task, age: Duration) -> Option<Vec<NodeId>> {
     let is_of_slot = |other: &Task| other.service_id == task.service_id && other.slot == task.slot;
     let is_node_unfit =
-        Filter::first_on(view, view.node(&task.node_id)?, &[task], is_of_slot).is_some();
+        first_failure_on(view, view.node(&task.node_id)?, &[task], is_of_slot).is_some();
 
     // A task that only pulls gets the room of its predecessor only if no node has other room.
     let is_gone = |other: &Task| is_node_unfit && only_pulls(task) && is_of_slot(other);
     let has_node_beside = |avoided: &[NodeId]| {
         view.nodes()
             .filter(|node| !avoided.contains(&node.id) && satisfies_constraints(&task.spec, node))
-            .any(|node| Filter::first_on(view, node, &[task], is_gone).is_none())
+            .any(|node| first_failure_on(view, node, &[task], is_gone).is_none())
     };
 
     let mut tried = avoided_nodes(view, task);

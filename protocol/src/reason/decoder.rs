@@ -89,7 +89,7 @@ fn full_network(text: &str) -> Option<&str> {
 }
 
 fn named_filters(text: &str) -> Vec<i32> {
-    let all = (0..).map_while(|number: i32| PlacementFilter::try_from(number).ok());
+    let all = PlacementFilter::ALL.into_iter();
 
     all.filter(|filter| text.contains(filter.phrase())).map(i32::from).collect()
 }

@@ -142,6 +142,25 @@ pub(super) fn summarize_restart(
 }
 
 impl PlacementFilter {
+    /// All filters, in the order in which the scheduler applies them.
+    pub const ALL: [Self; 15] = [
+        Self::Ready,
+        Self::Release,
+        Self::Disk,
+        Self::Engine,
+        Self::Resources,
+        Self::Runtime,
+        Self::Plugin,
+        Self::Device,
+        Self::Overlay,
+        Self::Encryption,
+        Self::Constraints,
+        Self::Platform,
+        Self::HostPort,
+        Self::MaxReplicas,
+        Self::Volumes,
+    ];
+
     /// Returns the words with which a sentence says that nodes fail the filter.
     pub fn phrase(self) -> &'static str {
         match self {

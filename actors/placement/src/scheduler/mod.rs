@@ -27,6 +27,7 @@ use actors_state::{
 use prost::Message as _;
 use protocol::{objects::Task, wire};
 
+pub(crate) use self::logic::substitution::first_failure_on;
 pub use self::logic::{
     abandoned::avoided_nodes,
     decision::{SchedulingDecision, SchedulingOutcome, UnusedVolume},
@@ -37,6 +38,7 @@ pub use self::logic::{
     side::NetworkSide,
     state::SchedulerState,
     stranded::remedies_for_node,
+    substitution::fits_in_place_of,
 };
 use self::logic::{
     decision::{results, unpublish, write},

@@ -24,6 +24,7 @@ use super::{
     state::SchedulerState,
     stranded::remedies_for_node,
     strategy::is_packed,
+    substitution::first_failure_on,
 };
 use crate::{
     bindings::{
@@ -218,7 +219,7 @@ impl SchedulerState {
             |other: &Task| failed != Filter::Volumes || !other.volumes.is_empty();
 
         occupants().any(|other| is_leaving(other) && may_free_what_lacks(other))
-            && Filter::first_on(&self.view, node, &[task], is_leaving).is_none()
+            && first_failure_on(&self.view, node, &[task], is_leaving).is_none()
     }
 
     /// Returns the error that says which node has the data of a task, and why that node
@@ -234,7 +235,7 @@ impl SchedulerState {
             None => "was removed".to_owned(),
             Some(node) if failed == Filter::Ready => describe_unready(node).to_owned(),
             Some(_) => {
-                filters.push(failed.reported());
+                filters.push(failed);
                 format!("cannot run the task ({})", failed.phrase())
             }
         };

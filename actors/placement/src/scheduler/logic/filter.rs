@@ -1,12 +1,13 @@
 //! The filters, which decide whether a node can run a task, and their texts. Further rules are in
 //! `docs/internals/design/scheduler.md`.
 
+pub use protocol::reason::PlacementFilter as Filter;
 use protocol::{
     condition::{ConditionKind, NodeCondition},
     docker_api::VIEWER_PLUGIN,
     image::is_host,
     objects::Node,
-    reason::{PlacementFilter, Sentence, StatusReason},
+    reason::{Sentence, StatusReason},
     wire::{PluginDescription, node_spec::Availability, node_status::State},
 };
 
@@ -31,89 +32,6 @@ const LOG: &str = "Log";
 
 /// The driver of networks that span nodes.
 const OVERLAY: &str = "overlay";
-
-/// The filters, in the order in which they are applied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Filter {
-    /// The node is ready and accepts new tasks.
-    Ready,
-    /// The `swarmd` of the node is not too old for this cluster.
-    Release,
-    /// The node can write to its disk.
-    Disk,
-    /// The engine of the node is neither stopped nor hung, or the task is a process.
-    Engine,
-    /// The node has enough free CPU, memory and generic resources.
-    Resources,
-    /// The node can run the image.
-    Runtime,
-    /// The node has the plugins for volumes, networks and logs, and runs Docker or `swarmd` if only
-    /// that may run the task.
-    Plugin,
-    /// The node has the devices of the container.
-    Device,
-    /// The node can give the task its overlay networks.
-    Overlay,
-    /// The node can encrypt the networks that ask for it.
-    Encryption,
-    /// The node satisfies all constraints.
-    Constraints,
-    /// The node has one of the requested platforms.
-    Platform,
-    /// The requested host ports are free.
-    HostPort,
-    /// The node runs fewer tasks of the service than the maximum per node.
-    MaxReplicas,
-    /// Every mount of a cluster volume has a matching volume.
-    Volumes,
-}
-
-impl Filter {
-    /// All filters, in order.
-    pub const ALL: [Self; 15] = [
-        Self::Ready,
-        Self::Release,
-        Self::Disk,
-        Self::Engine,
-        Self::Resources,
-        Self::Runtime,
-        Self::Plugin,
-        Self::Device,
-        Self::Overlay,
-        Self::Encryption,
-        Self::Constraints,
-        Self::Platform,
-        Self::HostPort,
-        Self::MaxReplicas,
-        Self::Volumes,
-    ];
-
-    /// The text of the filter in a reason.
-    pub fn phrase(self) -> &'static str {
-        self.reported().phrase()
-    }
-
-    /// The filter as the status of a task names it.
-    pub(crate) fn reported(self) -> PlacementFilter {
-        match self {
-            Self::Ready => PlacementFilter::Ready,
-            Self::Release => PlacementFilter::Release,
-            Self::Disk => PlacementFilter::Disk,
-            Self::Engine => PlacementFilter::Engine,
-            Self::Resources => PlacementFilter::Resources,
-            Self::Runtime => PlacementFilter::Runtime,
-            Self::Plugin => PlacementFilter::Plugin,
-            Self::Device => PlacementFilter::Device,
-            Self::Overlay => PlacementFilter::Overlay,
-            Self::Encryption => PlacementFilter::Encryption,
-            Self::Constraints => PlacementFilter::Constraints,
-            Self::Platform => PlacementFilter::Platform,
-            Self::HostPort => PlacementFilter::HostPort,
-            Self::MaxReplicas => PlacementFilter::MaxReplicas,
-            Self::Volumes => PlacementFilter::Volumes,
-        }
-    }
-}
 
 /// The first filter that a node fails among those that do not depend on its tasks. `side` is the
 /// result of `NodeSet::side`.
@@ -337,7 +255,7 @@ impl FilterCounts {
 
 /// The error of a task for which nodes fail these filters, each with the number of such nodes.
 pub(crate) fn sentence(reason: StatusReason, counts: &[(Filter, usize)], image: &str) -> Sentence {
-    let filters = Vec::from_iter(counts.iter().map(|(filter, _)| filter.reported()));
+    let filters = Vec::from_iter(counts.iter().map(|(filter, _)| *filter));
     Sentence::with_filters(reason, describe(counts, image), &filters)
 }
 

@@ -27,6 +27,6 @@ mod spread;
 pub(super) mod state;
 pub(super) mod stranded;
 pub(super) mod strategy;
-mod substitution;
+pub(super) mod substitution;
 mod vacated;
 pub(super) mod volumes;

@@ -10,7 +10,7 @@ use actors_state::store::View;
 use protocol::objects::{Node, Service, Task, TaskState};
 use rollout::group::group_of;
 
-use super::filter::Filter;
+use super::substitution::first_failure_on;
 use crate::{
     bindings::{
         VolumeHome, VolumeUser, binding, copies,
@@ -41,7 +41,7 @@ pub fn obstacle_on(
     }
 
     let leaves_node = |_: &Task| false;
-    Filter::first_on(view, node, tasks, leaves_node).map(|filter| filter.phrase().to_owned())
+    first_failure_on(view, node, tasks, leaves_node).map(|filter| filter.phrase().to_owned())
 }
 
 /// Says why a move must not replace the copy on `target`, if that copy may have writes that the one in `home` lacks.

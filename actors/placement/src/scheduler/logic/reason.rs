@@ -33,7 +33,7 @@ impl Reason {
     /// each time would delay other writes, and `service explain` returns the current numbers.
     pub(crate) fn is_known_from(&self, error: &Sentence) -> bool {
         let names_main_cause = match self.main {
-            Some(filter) => error.names_filter(filter.reported()),
+            Some(filter) => error.names_filter(filter),
             None => !error.names_any_filter(),
         };
         !self.text.is_empty() && error.is(StatusReason::Unplaced) && names_main_cause

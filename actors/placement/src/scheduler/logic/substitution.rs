@@ -14,53 +14,50 @@ use super::{
 };
 use crate::bindings::claim;
 
-impl Filter {
-    /// Whether the node of `old` could run `task` if `old` were gone. Reads the tasks of that node.
-    pub fn all_pass_without(view: &View, task: &Task, old: &Task) -> bool {
-        let Some(node) = view.node(&old.node_id) else { return false };
-        if Self::first_on(view, node, &[task], |other| other.id == old.id).is_some() {
-            return false;
-        }
+/// Whether the node of `old` could run `task` if `old` were gone. Reads the tasks of that node.
+pub fn fits_in_place_of(view: &View, task: &Task, old: &Task) -> bool {
+    let Some(node) = view.node(&old.node_id) else { return false };
+    if first_failure_on(view, node, &[task], |other| other.id == old.id).is_some() {
+        return false;
+    }
 
-        // The cluster volumes of `old` are free once `old` is gone. Any other cluster volume counts
-        // as taken, because this check does not look up which tasks use it.
+    // The cluster volumes of `old` are free once `old` is gone. Any other cluster volume counts
+    // as taken, because this check does not look up which tasks use it.
+    let kind = EquivalenceClass::of(task);
+    let is_freed = |source: &str| old.volumes.iter().any(|volume| volume.source == source);
+    let gets_cluster_volumes = kind.requirements.mounts.iter().all(|mount| is_freed(&mount.source));
+
+    gets_cluster_volumes && claim(view, task).admits(&node.id)
+}
+
+/// Returns the first filter that keeps a node from running all of `tasks` together. The node's
+/// present tasks count, except those for which `is_gone` is true. Cluster volumes are not
+/// checked.
+pub(crate) fn first_failure_on(
+    view: &View,
+    node: &Arc<Node>,
+    tasks: &[&Task],
+    is_gone: impl Fn(&Task) -> bool,
+) -> Option<Filter> {
+    let mut nodes = NodeSet::default();
+    nodes.put(node.clone());
+    for other in view.tasks_on_node(&node.id).filter(|other| counts(other) && !is_gone(other)) {
+        nodes.add(&node.id, &TaskUsage::of(other));
+    }
+
+    for task in tasks {
         let kind = EquivalenceClass::of(task);
-        let is_freed = |source: &str| old.volumes.iter().any(|volume| volume.source == source);
-        let gets_cluster_volumes =
-            kind.requirements.mounts.iter().all(|mount| is_freed(&mount.source));
-
-        gets_cluster_volumes && claim(view, task).admits(&node.id)
-    }
-
-    /// Returns the first filter that keeps a node from running all of `tasks` together. The node's
-    /// present tasks count, except those for which `is_gone` is true. Cluster volumes are not
-    /// checked.
-    pub fn first_on(
-        view: &View,
-        node: &Arc<Node>,
-        tasks: &[&Task],
-        is_gone: impl Fn(&Task) -> bool,
-    ) -> Option<Self> {
-        let mut nodes = NodeSet::default();
-        nodes.put(node.clone());
-        for other in view.tasks_on_node(&node.id).filter(|other| counts(other) && !is_gone(other)) {
-            nodes.add(&node.id, &TaskUsage::of(other));
+        let side = side_on(view, node, &nodes, &kind);
+        let static_failure = first_static_failure(&kind, node, &side);
+        let failure = nodes.all().find_map(|place| first_failure(&kind, place, static_failure));
+        if failure.is_some() {
+            return failure;
         }
 
-        for task in tasks {
-            let kind = EquivalenceClass::of(task);
-            let side = side_on(view, node, &nodes, &kind);
-            let static_failure = first_static_failure(&kind, node, &side);
-            let failure = nodes.all().find_map(|place| first_failure(&kind, place, static_failure));
-            if failure.is_some() {
-                return failure;
-            }
-
-            // The next task has to fit beside this one.
-            nodes.add(&node.id, &TaskUsage::for_class(&kind, &[]));
-        }
-        None
+        // The next task has to fit beside this one.
+        nodes.add(&node.id, &TaskUsage::for_class(&kind, &[]));
     }
+    None
 }
 
 /// Returns the side (engines or `swarmd` nodes) that may run a class, for the check of one node.
@@ -137,7 +134,7 @@ mod tests {
         tx.create(old.clone()).unwrap();
         tx.create(other).unwrap();
         let view = tx.seal(1, Timestamp::default()).view;
-        Filter::all_pass_without(&view, &new, &old)
+        fits_in_place_of(&view, &new, &old)
     }
 
     #[test]
@@ -160,15 +157,15 @@ mod tests {
         tx.create(node(4)).unwrap();
         tx.create(old.clone()).unwrap();
         let view = tx.seal(1, Timestamp::default()).view;
-        assert!(Filter::all_pass_without(&view, &new, &old), "no node is an engine");
+        assert!(fits_in_place_of(&view, &new, &old), "no node is an engine");
         let engine = Some(wire::EngineDescription::default());
         let description = Some(wire::NodeDescription { engine, ..Default::default() });
         let engine = wire::Node { id: "e".to_owned(), description, ..Default::default() };
         let mut tx = Transaction::begin(&view);
         tx.create(Node::from(engine)).unwrap();
         let view = tx.seal(2, Timestamp::default()).view;
-        assert!(!Filter::all_pass_without(&view, &new, &old), "only the engine may run it");
+        assert!(!fits_in_place_of(&view, &new, &old), "only the engine may run it");
         let old = Task { spec: new.spec.clone(), endpoint: new.endpoint.clone(), ..old };
-        assert!(!Filter::all_pass_without(&view, &new, &old), "it is older than the engine");
+        assert!(!fits_in_place_of(&view, &new, &old), "it is older than the engine");
     }
 }

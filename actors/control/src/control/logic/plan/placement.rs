@@ -11,7 +11,7 @@ use actors_loops::orchestrator::{
     task::{is_job, is_wanted, started_state, takes_connections},
     updater::{UpdatePolicy, outdated_state},
 };
-use actors_placement::scheduler::{Filter, SchedulerState, SchedulingOutcome};
+use actors_placement::scheduler::{SchedulerState, SchedulingOutcome, fits_in_place_of};
 use actors_runtime::environment::PlanTime;
 use actors_state::store::{Error, Transaction, View};
 use protocol::{
@@ -215,7 +215,7 @@ impl<'c> PlacementPlan<'c> {
         for (id, &instance) in &self.in_transition {
             let new = self.view.task(id).ok_or(Error::NotExist)?;
             let mut old = instance.tasks(&self.view, &new.service_id).into_iter();
-            if old.any(|old| is_in_use(old) && Filter::all_pass_without(&self.view, new, old)) {
+            if old.any(|old| is_in_use(old) && fits_in_place_of(&self.view, new, old)) {
                 crowded.push(instance);
             }
         }

@@ -15,7 +15,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use actors_placement::{
     pull::{has_image, needs_image, only_pulls},
-    scheduler::Filter,
+    scheduler::fits_in_place_of,
     spec::is_dirty,
 };
 use actors_state::store::View;
@@ -200,8 +200,7 @@ fn overlapping_phase(
 ) -> PhaseTimes {
     let runs = new.iter().any(|task| takes_connections(task) && !has_failed(task));
     let unplaced = new.iter().find(|task| is_unplaced(task));
-    let fits_instead =
-        |task: &Task| old.iter().any(|old| Filter::all_pass_without(view, task, old));
+    let fits_instead = |task: &Task| old.iter().any(|old| fits_in_place_of(view, task, old));
     let awaits_image =
         !runs && needs_image(service) && old.iter().any(|task| takes_connections(task));
     let pulling = new.iter().find(|task| awaits_image && only_pulls(task));
@@ -262,7 +261,7 @@ fn holds_needed_volume(view: &View, old: &Task, new: &Task) -> bool {
 
     lacks_volume
         && mounts.any(|mount| has_volume_for(view, old, mount))
-        && !Filter::all_pass_without(view, new, old)
+        && !fits_in_place_of(view, new, old)
 }
 
 /// Whether a task has a cluster volume that could serve a mount of another task.
