@@ -22,7 +22,6 @@ use protocol::{
         self, JobStatus, PortConfig, ServiceSpec, UpdateStatus, Version, port_config::PublishMode,
         service_spec::Mode, update_status::UpdateState,
     },
-    workload::RolloutPhase,
 };
 
 use super::{
@@ -194,7 +193,7 @@ fn with_new_spec(
 
     // The replaced spec normally becomes the target of rollbacks. It does not if it is unproven: the new spec only
     // amends its unfinished update, or only canaries have run it.
-    let has_canaries = matches!(stored.rollout_phase(), RolloutPhase::Trial(_));
+    let has_canaries = stored.is_on_trial();
     let keeps_previous_spec = amends_update(stored, &new) || has_canaries;
     if !keeps_previous_spec {
         service.previous_spec = Some(service.spec);
@@ -224,7 +223,7 @@ fn with_earlier_spec(
     service.meta.version = version;
     service.update_iteration = next_iteration(&service);
 
-    let has_canaries = matches!(stored.rollout_phase(), RolloutPhase::Trial(_));
+    let has_canaries = stored.is_on_trial();
     // `roll_back` swaps the spec with the previous spec, so the stable spec is put in that place first.
     if has_canaries && let Some((stable_version, stable)) = rollback_target(stored) {
         service.previous_spec = Some(stable.into());

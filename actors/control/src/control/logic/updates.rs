@@ -13,7 +13,6 @@ use protocol::{
     objects::Service,
     swarm::{HistoryResponse, PromoteRequest, update_reason::Kind},
     wire::{UpdateStatus, update_status::UpdateState},
-    workload::RolloutPhase,
 };
 
 use super::service;
@@ -111,7 +110,7 @@ pub fn promote(
     let refuse =
         |why: &str| Err(Error::FailedPrecondition(format!("service {} {why}", service.name())));
 
-    if !matches!(service.rollout_phase(), RolloutPhase::Trial(_)) {
+    if !service.is_on_trial() {
         return refuse(
             "has no canaries: `swarmctl service explain` shows what became of the last ones",
         );

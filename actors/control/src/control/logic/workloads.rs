@@ -225,8 +225,7 @@ pub(super) fn check_new_schedule(
 /// Refuses an update that starts canaries, in two cases: the last blue/green update still keeps its old tasks, or the
 /// new spec changes the ports or drops network names through which clients reach the old tasks.
 pub(super) fn check_trial(old: &Service, new: &Service) -> Result<(), Error> {
-    let starts_trial = matches!(new.rollout_phase(), RolloutPhase::Trial(_))
-        && old.update_iteration != new.update_iteration;
+    let starts_trial = new.is_on_trial() && old.update_iteration != new.update_iteration;
     if !starts_trial {
         return Ok(());
     }
@@ -295,7 +294,7 @@ pub(super) fn notes(service: &Service) -> Vec<String> {
         notes.push(format!("nothing starts now; next runs: {times}"));
     }
 
-    if let RolloutPhase::Trial(_) = service.rollout_phase()
+    if service.is_on_trial()
         && let Some(rules) = spec.canary_rules()
     {
         let count = rules.count(replicas);

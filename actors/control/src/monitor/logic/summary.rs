@@ -15,7 +15,6 @@ use protocol::{
     objects::{Node, Service, Task, TaskState},
     swarm::{ClusterSummary, JobRuns, MemberSummary, NodeSummary, RaftSummary, ServiceSummary},
     wire::{service_spec::Mode, task_spec::Runtime},
-    workload::RolloutPhase,
 };
 use rollout::health::{ObstacleKind, TaskCondition, runs_once, service_condition};
 
@@ -234,7 +233,7 @@ fn of_service(view: &View, service: &Service, tally: &TaskTally<'_>) -> ServiceS
         is_stopped: service.spec.is_stopped(),
         runs: service.runs().map(without_history),
         autoscale: service.spec.autoscale_range_text().unwrap_or_default().to_owned(),
-        has_canaries: matches!(service.rollout_phase(), RolloutPhase::Trial(_)),
+        has_canaries: service.is_on_trial(),
         keeps_restarting: false,
         data_awaited: shortened(&first_awaited(view, service).unwrap_or_default()),
         data_left_behind: shortened(&first_left_behind(view, service).unwrap_or_default()),

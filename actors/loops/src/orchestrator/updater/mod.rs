@@ -28,7 +28,6 @@ use actors_state::{
 use protocol::{
     id::{Id, ServiceId},
     objects::unix_nanos,
-    workload::RolloutPhase,
 };
 use tokio::time::Instant;
 
@@ -184,8 +183,7 @@ impl Reconciler for Updater {
         }
 
         // Canaries behind an HTTP route are also judged by their requests.
-        let is_on_trial = matches!(service.rollout_phase(), RolloutPhase::Trial(_));
-        if is_on_trial && !service.spec.http.is_empty() {
+        if service.is_on_trial() && !service.spec.http.is_empty() {
             self.unmeasured.insert(id.clone());
         }
 

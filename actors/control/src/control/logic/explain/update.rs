@@ -8,7 +8,6 @@ use actors_state::store::View;
 use protocol::{
     objects::{Service, Task, TaskState},
     wire::{update_config::UpdateOrder, update_status::UpdateState},
-    workload::RolloutPhase,
 };
 
 use super::reason;
@@ -19,10 +18,9 @@ pub(super) fn clauses(view: &View, service: &Service) -> Vec<String> {
         return Vec::new();
     };
     let remedy = "resume it, or update the service again";
-    let is_on_trial = matches!(service.rollout_phase(), RolloutPhase::Trial(_));
     match status.state() {
         // While canaries run, the message of the status says what the update waits for.
-        UpdateState::Updating if is_on_trial => Vec::new(),
+        UpdateState::Updating if service.is_on_trial() => Vec::new(),
         UpdateState::Updating | UpdateState::RollbackStarted => {
             let mut clauses = status.reason().further_clauses();
             clauses.extend(waits(view, service));

@@ -7,7 +7,7 @@ use actors_state::store::View;
 use protocol::{
     objects::{Service, Task, TaskState},
     swarm::NodeUsage,
-    workload::{Autoscale, RolloutPhase},
+    workload::Autoscale,
 };
 
 use crate::orchestrator::{meter::Measurements, task::is_wanted, updater::is_in_progress};
@@ -49,12 +49,11 @@ impl MeasuredLoad {
             None
         };
 
-        let is_on_trial = matches!(service.rollout_phase(), RolloutPhase::Trial(_));
         Self {
             demand: highest_demand(rules, &usage, requests.sum.concurrent),
             idle: Duration::try_from_secs_f64(requests.sum.idle_seconds).unwrap_or_default(),
             unmeasured,
-            is_updating: is_in_progress(service) || is_on_trial,
+            is_updating: is_in_progress(service) || service.is_on_trial(),
             has_pending: usage.has_task_without_node || usage.running_slots.is_empty(),
         }
     }

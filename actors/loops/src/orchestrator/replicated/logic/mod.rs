@@ -12,7 +12,7 @@ use actors_state::store::View;
 use protocol::{
     id::{ServiceId, TaskId},
     objects::{Service, Task, TaskState},
-    workload::{RolloutPhase, TaskRole},
+    workload::TaskRole,
 };
 
 use super::super::task::{is_leaving, is_node_invalid, is_wanted};
@@ -53,7 +53,7 @@ pub(super) fn updated(
     tasks: &[&Arc<Task>],
 ) -> Vec<SlotChange> {
     // During a trial the updater replaces no task, so outdated tasks count as up to date here.
-    let is_on_trial = matches!(service.rollout_phase(), RolloutPhase::Trial(_));
+    let is_on_trial = service.is_on_trial();
     let is_current = |task: &&Arc<Task>| {
         let node = view.node(&task.node_id);
         let is_moving = task.must_move || is_leaving(task, service, node);

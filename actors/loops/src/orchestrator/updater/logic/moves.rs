@@ -13,7 +13,7 @@ use protocol::{
     id::TaskId,
     objects::{Service, Task, TaskState},
     wire::update_config::UpdateOrder,
-    workload::{RolloutPhase, TaskRole},
+    workload::TaskRole,
 };
 use rand::RngCore;
 
@@ -56,8 +56,7 @@ impl<'t> MovingTasks<'t> {
             .copied()
             .filter(|task| is_wanted(task) && service.role_of(task) == TaskRole::Regular)
             .collect();
-        let is_on_trial = matches!(service.rollout_phase(), RolloutPhase::Trial(_));
-        if !is_on_trial && wanted.iter().any(|task| is_outdated(view, service, task)) {
+        if !service.is_on_trial() && wanted.iter().any(|task| is_outdated(view, service, task)) {
             return None;
         }
 

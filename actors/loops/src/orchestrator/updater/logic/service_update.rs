@@ -8,7 +8,6 @@ use protocol::{
     objects::{Service, unix_nanos},
     swarm::{UpdateReason, update_reason::Kind},
     wire::update_config::FailureAction,
-    workload::RolloutPhase,
 };
 
 use super::{
@@ -260,7 +259,7 @@ impl ServiceUpdate {
             return UpdateDecision::Write(PlannedStep { basis: self.basis, step });
         }
 
-        if let RolloutPhase::Trial(_) = service.rollout_phase() {
+        if service.is_on_trial() {
             return UpdateDecision::Wait(Some(next_round(now.uptime)));
         }
         self.decide_rolling_update(service, now.uptime)

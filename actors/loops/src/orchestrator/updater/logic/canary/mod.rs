@@ -54,7 +54,7 @@ fn begin_phase(service: &mut Service, phase: Phase, reason: UpdateReason, now: T
 /// back is not delayed.
 pub fn follow_spec(old: &Service, new: &mut Service, is_restored: bool, now: Timestamp) {
     let rules = new.spec.canary_rules();
-    let was_on_trial = matches!(old.rollout_phase(), RolloutPhase::Trial(_));
+    let was_on_trial = old.is_on_trial();
 
     let continues_update = old.update_iteration == new.update_iteration;
     // A change such as scaling begins no new update. A trial goes on, unless canaries were turned off.
@@ -92,7 +92,7 @@ fn abandon_canaries(old: &Service, new: &mut Service) {
 
     change_status(new, |status| {
         status.set_phase(Phase::None);
-        if let RolloutPhase::Trial(_) = old.rollout_phase() {
+        if old.is_on_trial() {
             status.withdrawn.push(old.update_iteration);
         }
     });

@@ -12,7 +12,7 @@ use protocol::{
     objects::{Service, Task, TaskState},
     swarm::{UpdateReason, canary_status::Phase, update_reason::Kind},
     wire::update_status::UpdateState,
-    workload::{DecisionEvent, RolloutPhase, TaskRole},
+    workload::{DecisionEvent, TaskRole},
 };
 use rand::RngCore;
 
@@ -93,7 +93,7 @@ fn retire(
 
     let mut next = service.clone();
     change_status(&mut next, |status| {
-        if let RolloutPhase::Trial(_) = service.rollout_phase() {
+        if service.is_on_trial() {
             // If the current update is listed, its canaries have failed. That entry stays, so that the
             // update gets no new canaries.
             status.withdrawn.retain(|iteration| *iteration == service.update_iteration);
