@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use actors_sessions::{
     exec::{HoldLease, STALL_TIMEOUT},
-    node_calls::{ReceiveVolume, SendVolume},
+    node_calls::{MeasureSpace, NodeRequest, ReceiveVolume, SendVolume},
 };
 use actors_state::store::Transaction;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -40,6 +40,8 @@ const NODE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a transfer looks whether it has stalled or was interrupted.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+const MIB: u64 = 1 << 20;
+
 impl VolumeCalls {
     /// Checks the name of a volume, and takes the lease for a transfer of that volume.
     pub(super) fn lease(&mut self, volume: &str) -> Result<HoldLease, Error> {
@@ -70,6 +72,35 @@ impl VolumeCalls {
             error = expiry => Err(error),
             result = Box::pin(work) => result,
         }
+    }
+
+    /// Fails unless the node of a new copy has `needed` bytes free on the disk that would get it.
+    pub(super) async fn check_free_space(
+        &self,
+        copy: LocalVolume,
+        needed: u64,
+    ) -> Result<(), Error> {
+        let node = copy.node_id.clone();
+        let free = self.measure(&node, MeasureSpace(copy)).await?;
+        if free < needed {
+            return Err(refused(format!(
+                "node {}: {} MiB are free, and {} MiB are needed",
+                self.store.view().node_name(&node),
+                free / MIB,
+                needed.div_ceil(MIB)
+            )));
+        }
+        Ok(())
+    }
+
+    /// Asks a node for a number of bytes.
+    pub(super) async fn measure(
+        &self,
+        node: &str,
+        request: impl NodeRequest<Response = u64>,
+    ) -> Result<u64, Error> {
+        let bytes = self.nodes().call(&self.store.view(), &node.into(), request).await;
+        Ok(bytes.map_err(refused)?.unwrap_or_default())
     }
 
     /// Holds the volumes of a group at once, and waits until their tasks have ended.

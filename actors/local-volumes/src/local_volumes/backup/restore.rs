@@ -1,9 +1,6 @@
 //! Fills the volumes of a group from the archives of a backup, and sends their tasks to them.
 
-use actors_sessions::{
-    exec::HoldLease,
-    node_calls::{MeasureSpace, ReceiveVolume},
-};
+use actors_sessions::{exec::HoldLease, node_calls::ReceiveVolume};
 use futures_util::stream::BoxStream;
 use protocol::swarm::{
     ArchivePart, GroupPlacement, LocalVolume, RestoreGroupRequest, RestoreGroupResponse,
@@ -28,8 +25,6 @@ const NODES_MAX: usize = 8;
 
 const UNFINISHED_ADVICE: &str = "some volumes may be filled already: repeat the command, or let \
                                  waiting tasks start empty with `swarmctl volume release`";
-
-const MIB: u64 = 1 << 20;
 
 impl VolumeCalls {
     /// Says where a group would go, or that its tasks have the data already. Changes nothing.
@@ -162,21 +157,10 @@ impl VolumeCalls {
         // A node does not measure for a volume that is in use, so the request has a name that no task mounts.
         let first = &saved.volumes[0];
         let name = aside_name(&first.name, "restore");
-        let request = MeasureSpace(LocalVolume { name, ..new_copy(first, node) });
-        let answer = self.nodes().call(&self.store.view(), &node.into(), request).await;
-        let free = answer.map_err(refused)?.unwrap_or_default();
-
         let needed =
             saved.volumes.iter().map(|volume| volume.archive_bytes).fold(0, u64::saturating_add);
-        if free < needed {
-            return Err(refused(format!(
-                "node {}: {} MiB are free, and {} MiB are needed",
-                self.store.view().node_name(node),
-                free / MIB,
-                needed.div_ceil(MIB)
-            )));
-        }
-        Ok(())
+
+        self.check_free_space(LocalVolume { name, ..new_copy(first, node) }, needed).await
     }
 
     /// Holds the volumes, and waits for the end of their tasks. A lost node cannot report that end.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use actors_placement::scheduler::move_target::fellows_by_node;
 use actors_sessions::{
     exec::HoldLease,
-    node_calls::{MeasureSpace, MeasureVolume, NodeRequest, SendMode},
+    node_calls::{MeasureVolume, SendMode},
 };
 use actors_state::store::{Transaction, View};
 use protocol::{
@@ -24,10 +24,8 @@ use crate::{
     },
 };
 
-const MIB: u64 = 1 << 20;
-
 /// The space that a move leaves free on its target.
-const RESERVE_BYTES: u64 = 64 * MIB;
+const RESERVE_BYTES: u64 = 64 << 20;
 
 /// How many nodes a move without a target asks for their space.
 const TARGETS_MAX: usize = 8;
@@ -122,27 +120,9 @@ impl VolumeCalls {
         for copy in copies {
             let volume =
                 LocalVolume { node_id: node.to_owned(), project_path: None, ..copy.volume.clone() };
-            let free = self.measure(node, MeasureSpace(volume)).await?;
-            if free < needed {
-                return Err(refused(format!(
-                    "node {}: {} MiB are free, and {} MiB are needed",
-                    self.store.view().node_name(node),
-                    free / MIB,
-                    needed.div_ceil(MIB)
-                )));
-            }
+            self.check_free_space(volume, needed).await?;
         }
         Ok(())
-    }
-
-    /// Asks a node for a number of bytes.
-    async fn measure(
-        &self,
-        node: &str,
-        request: impl NodeRequest<Response = u64>,
-    ) -> Result<u64, Error> {
-        let bytes = self.nodes().call(&self.store.view(), &node.into(), request).await;
-        Ok(bytes.map_err(refused)?.unwrap_or_default())
     }
 }
 
