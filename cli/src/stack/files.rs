@@ -61,18 +61,12 @@ impl ProjectFiles {
         self
     }
 
-    /// Finds, reads and merges the files, as `stack deploy --compose` does.
-    pub(super) fn load(&self) -> Result<Project<'static>, Error> {
-        self.load_with(&self.options()?)
-    }
-
     pub(super) fn options(&self) -> Result<Options, Error> {
-        Ok(Options {
-            project_folder: self.project_directory.clone(),
-            ..self.compose_files().options()?
-        })
+        let project_folder = self.project_directory.clone();
+        Ok(Options { project_folder, ..self.selection.options(&self.file)? })
     }
 
+    /// Finds, reads and merges the files, as `stack deploy --compose` does.
     pub(super) fn load_with(&self, options: &Options) -> Result<Project<'static>, Error> {
         Ok(compose::load_as_compose(options, self.project_name.as_deref(), &read_project_file)?)
     }
@@ -122,14 +116,6 @@ impl ProjectFiles {
             .variables()
             .get(variable)
             .is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"))
-    }
-
-    fn compose_files(&self) -> ComposeFiles {
-        ComposeFiles {
-            compose_file: self.file.clone(),
-            compose: true,
-            selection: self.selection.clone(),
-        }
     }
 
     /// Returns the name of the project. The files are read only if no flag gives it.
@@ -199,15 +185,15 @@ impl ProjectFiles {
 
     /// Returns the stack of the files for a command that deploys nothing.
     pub(super) fn stack_without_warnings(&self) -> Result<Stack, Error> {
-        let project = self.load()?;
+        let project = self.load_with(&self.options()?)?;
         let name = project.name().expect("a project has a name").to_owned();
         Ok(compose::convert(project, &name)?)
     }
 }
 
-impl ComposeFiles {
+impl FileSelection {
     /// Returns what to read, with the working directory and the environment of this process.
-    fn options(self) -> Result<Options, Error> {
+    fn options(&self, files: &[PathBuf]) -> Result<Options, Error> {
         let folder = env::current_dir().map_err(|error| {
             Error::Failed(format!("cannot read the working directory: {}", error::reason(&error)))
         })?;
@@ -216,17 +202,18 @@ impl ComposeFiles {
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
             .collect();
 
-        let FileSelection { env_file: env_files, profile: profiles } = self.selection;
-        let files = self.compose_file.into_iter().flat_map(separated).collect();
+        let FileSelection { env_file: env_files, profile: profiles } = self.clone();
+        let files = files.iter().cloned().flat_map(separated).collect();
         Ok(Options { files, env_files, profiles, environment, folder, ..Options::default() })
     }
+}
 
+impl ComposeFiles {
     /// Reads and merges the files. Only a Compose project uses `name`.
     pub(super) fn load(self, name: Option<&str>) -> Result<Project<'static>, Error> {
-        let is_compose = self.compose;
-        let options = self.options()?;
+        let options = self.selection.options(&self.compose_file)?;
 
-        if is_compose {
+        if self.compose {
             Ok(compose::load_as_compose(&options, name, &read_project_file)?)
         } else {
             Ok(compose::load(&options, &read_project_file)?)
