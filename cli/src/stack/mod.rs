@@ -183,12 +183,8 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
 async fn ls(client: &mut Client, format: Format) -> Result<(), Error> {
     let services = objects::services_of_all_stacks(client).await?;
     let mut counts = BTreeMap::<&str, usize>::new();
-    for annotations in
-        services.iter().filter_map(|service| service.spec.as_ref()?.annotations.as_ref())
-    {
-        *counts
-            .entry(annotations.labels.get(NAMESPACE_LABEL).map_or("", String::as_str))
-            .or_default() += 1;
+    for spec in services.iter().map(objects::spec_of) {
+        *counts.entry(spec.label(NAMESPACE_LABEL).unwrap_or_default()).or_default() += 1;
     }
     if let Format::Template(template) = format {
         let stack = |(name, services)| json!({ "Name": name, "Services": services });
