@@ -19,13 +19,8 @@ use rollout::compare::named_image;
 use swarm_client::{Client, Error, object::service::name};
 
 use super::{
-    ServiceKeys,
-    images::has_default_name,
-    lifecycle::chosen_services,
-    request,
-    scope::RemovalScope,
-    stop_timeout::StopTimeout,
-    target::{DeployedProject, hook_owner},
+    ServiceKeys, images::has_default_name, lifecycle::chosen_services, request,
+    scope::RemovalScope, stop_timeout::StopTimeout, target::DeployedProject,
 };
 use crate::{
     connection::Connection,
@@ -33,7 +28,7 @@ use crate::{
     stack::{
         command_runner::{self, CommandProgress},
         files::ProjectFiles,
-        objects,
+        objects::{self, spec_of},
     },
     text,
 };
@@ -112,7 +107,8 @@ pub(super) async fn remove_stopped(
     }
 
     if !flags.force {
-        let without_hooks = services.iter().filter(|service| hook_owner(service).is_none());
+        let without_hooks =
+            services.iter().filter(|service| spec_of(service).hook_owner().is_none());
         let keys = Vec::from_iter(without_hooks.map(|service| project.key_of(service)));
         confirm_removal(&format!("Remove {}?", keys.join(", ")), "add --force").await?;
     }

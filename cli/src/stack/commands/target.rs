@@ -106,7 +106,7 @@ impl DeployedProject {
 
         let is_named = |service: &&Service| {
             names.contains(name(service))
-                || hook_owner(service).is_some_and(|owner| names.contains(owner))
+                || spec_of(service).hook_owner().is_some_and(|owner| names.contains(owner))
         };
         Ok(self.services.iter().filter(is_named).cloned().collect())
     }
@@ -158,9 +158,4 @@ impl DeployedProject {
             self.name
         )))
     }
-}
-
-/// Returns the full name of the service whose `pre_start` hook a job is.
-pub(super) fn hook_owner(job: &Service) -> Option<&str> {
-    spec_of(job).hook_owner()
 }
