@@ -101,7 +101,6 @@ impl SentFolders {
             let users = Vec::from_iter(specs.filter(|spec| mounts(spec, volume)));
 
             let target = FolderTarget {
-                volume,
                 folder,
                 deployed: &deployed,
                 user: users[0],
@@ -191,7 +190,7 @@ impl SentFolders {
         images: &mut ProjectImages<'_>,
         target: FolderTarget<'_>,
     ) -> Result<Option<String>, Error> {
-        let FolderTarget { volume, folder, deployed, .. } = target;
+        let FolderTarget { folder, deployed, .. } = target;
         let key = &folder.key;
         let overwrites = self.overwritten.contains(key);
         // Leaving a folder unsent spares running tasks, so it is pointless without a deployed service.
@@ -222,7 +221,7 @@ impl SentFolders {
         let is_confirmed_later = verdict == Verdict::Send && self.confirms;
 
         if overwrites {
-            images.findings.push(outcome::overwritten(key, volume));
+            images.findings.push(outcome::overwritten(key, &folder.volume));
         } else if would_empty_volume {
             images.findings.push(outcome::empty(key));
             return Ok(None);
@@ -269,7 +268,6 @@ impl SentFolders {
 /// A folder, and the volume that stands for it.
 #[derive(Clone, Copy)]
 struct FolderTarget<'t> {
-    volume: &'t str,
     folder: &'t FolderUpload,
     deployed: &'t DeployedImages,
     /// One of the services that mount it.
@@ -281,7 +279,7 @@ struct FolderTarget<'t> {
 impl FolderTarget<'_> {
     async fn push(&self, images: &mut ProjectImages<'_>) -> Result<String, Error> {
         let platform = images.platform(self.user);
-        images.push_folder(self.volume, Path::new(&self.folder.source), platform).await
+        images.push_folder(&self.folder.volume, Path::new(&self.folder.source), platform).await
     }
 
     fn question(&self, content: &FolderContent, overwrites: bool) -> Result<MergeQuestion, Error> {
@@ -289,7 +287,7 @@ impl FolderTarget<'_> {
         let deployed_images = BTreeSet::from_iter(self.deployed.values().flatten().cloned());
 
         let request = CompareFolderRequest {
-            volume: self.volume.to_owned(),
+            volume: self.folder.volume.clone(),
             content_digest: content.digest.clone(),
             deployed_images: deployed_images.into_iter().collect(),
             overwrites,
