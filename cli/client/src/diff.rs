@@ -74,31 +74,28 @@ pub fn diff(before: &Value, after: &Value) -> Vec<FieldDiff> {
 }
 
 fn walk(field: String, before: &Value, after: &Value, found: &mut Vec<FieldDiff>) {
-    let empty = serde_json::Map::new();
-    let parts = |value: &Value| match value {
-        Value::Object(parts) => Some(parts.clone()),
-        Value::Null => Some(empty.clone()),
-        Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_) => None,
-    };
-    let both = (before != after).then(|| parts(before).zip(parts(after))).flatten();
-    let Some((left, right)) = both else {
-        if before != after && !(is_empty_value(before) && is_empty_value(after)) {
+    if before == after {
+        return;
+    }
+
+    let has_parts = |value: &Value| value.is_object() || value.is_null();
+    if !has_parts(before) || !has_parts(after) {
+        if !(is_empty_value(before) && is_empty_value(after)) {
             found.push(FieldDiff { field, before: before.clone(), after: after.clone() });
         }
         return;
-    };
-    if left.is_empty() && right.is_empty() {
+    }
+
+    let objects = before.as_object().into_iter().chain(after.as_object());
+    let names = BTreeSet::from_iter(objects.flat_map(|parts| parts.keys()));
+    if names.is_empty() {
         // An empty object was added or removed, which can be a setting, such as the mode `global: {}`.
         found.push(FieldDiff { field, before: before.clone(), after: after.clone() });
         return;
     }
-    let names: BTreeSet<_> = left.keys().chain(right.keys()).collect();
     for name in names {
         let path = if field.is_empty() { name.clone() } else { format!("{field}.{name}") };
-        let of = |parts: &serde_json::Map<String, Value>| {
-            parts.get(name).cloned().unwrap_or(Value::Null)
-        };
-        walk(path, &of(&left), &of(&right), found);
+        walk(path, &before[name], &after[name], found);
     }
 }
 
