@@ -3,7 +3,7 @@
 //! with a default value are included, so that the shape of a message does not depend on its content. Secrets
 //! are not.
 
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use prost::{DecodeError, Message};
@@ -35,12 +35,9 @@ const REASONS: [&str; 6] = [
 const RAFT_ID: &str = "raft_id";
 
 /// The descriptors of all messages of the protocol.
-fn pool() -> &'static DescriptorPool {
-    static POOL: OnceLock<DescriptorPool> = OnceLock::new();
-    POOL.get_or_init(|| {
-        DescriptorPool::decode(protocol::DESCRIPTORS).expect("the build wrote the descriptors")
-    })
-}
+static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(protocol::DESCRIPTORS).expect("the build wrote the descriptors")
+});
 
 /// Converts a message of the SwarmKit protocol, given its short name.
 pub fn of(name: &str, message: &impl Message) -> Value {
@@ -63,7 +60,7 @@ fn named(name: &str, message: &[u8]) -> Result<Value, DecodeError> {
 
 /// Describes a message, given its full name.
 pub fn descriptor(name: &str) -> prost_reflect::MessageDescriptor {
-    pool().get_message_by_name(name).expect("only messages of ours are shown")
+    POOL.get_message_by_name(name).expect("only messages of ours are shown")
 }
 
 /// Converts several messages of one kind.
