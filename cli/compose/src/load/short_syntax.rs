@@ -123,11 +123,7 @@ pub(super) fn volume(item: &Node, context: &mut Context<'_>) -> Result<Node> {
     }
 
     if !bind_options.is_empty() {
-        let mut bind = item.with_fields([]);
-        for (key, value) in bind_options {
-            bind.insert(key, item.with_text(value));
-        }
-        keys.insert("bind".to_owned(), bind);
+        keys.insert("bind".to_owned(), item.with_fields(bind_options));
     }
     Ok(long)
 }
