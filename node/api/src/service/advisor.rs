@@ -1,14 +1,11 @@
 //! `swarm.v1.Advisor`: explains why tasks do not run, and plans what a service spec or a drain would change.
 //! It reads a committed view and does not involve the control loops.
 
-use std::sync::Arc;
-
 use actors_manager::control::{
     Error,
     logic::{explain, plan, viewer},
 };
 use actors_manager::stacks::logic::service_harms;
-use actors_runtime::environment::Clock;
 use node_os::blocking::spawn_blocking;
 use protocol::operator::OperatorRole;
 use protocol::swarm::{
@@ -18,25 +15,7 @@ use protocol::swarm::{
 use rand::rngs::OsRng;
 use tonic::{Request, Response, Status};
 
-use super::{
-    RaftReader,
-    access::operator_role,
-    status::{control_error, not_leader},
-};
-
-/// Serves explanations and plans. Only the leader answers.
-#[derive(Clone)]
-pub struct Advisor {
-    leadership: RaftReader,
-    clock: Arc<dyn Clock>,
-}
-
-impl Advisor {
-    /// Answers from linearizable views of `leadership`.
-    pub fn new(leadership: RaftReader, clock: Arc<dyn Clock>) -> Self {
-        Self { leadership, clock }
-    }
-}
+use super::{Control, access::operator_role, status::control_error};
 
 /// Runs `compute` on a blocking thread: with many nodes it takes longer than other calls may wait.
 pub(super) async fn run_blocking<T: Send + 'static>(
@@ -49,12 +28,12 @@ pub(super) async fn run_blocking<T: Send + 'static>(
 }
 
 #[tonic::async_trait]
-impl advisor_server::Advisor for Advisor {
+impl advisor_server::Advisor for Control {
     async fn explain(
         &self,
         request: Request<ExplainRequest>,
     ) -> Result<Response<ExplainResponse>, Status> {
-        let view = self.leadership.linearizable_view().await.map_err(not_leader)?;
+        let view = self.read().await?;
         let is_viewer = operator_role(request.extensions()) == Some(OperatorRole::Viewer);
 
         let explain = if is_viewer { viewer::explain } else { explain::answer };
@@ -62,9 +41,9 @@ impl advisor_server::Advisor for Advisor {
     }
 
     async fn plan(&self, request: Request<PlanRequest>) -> Result<Response<PlanResponse>, Status> {
-        let view = self.leadership.linearizable_view().await.map_err(not_leader)?;
+        let view = self.read().await?;
         let instant = tokio::time::Instant::now().into_std();
-        let now = plan::PlanTime { wall: self.clock.now(), instant };
+        let now = plan::PlanTime { wall: self.now(), instant };
         run_blocking(move || {
             let request = request.into_inner();
             let plan = plan::answer(&view, request.clone(), now, &mut OsRng)?;
@@ -78,8 +57,8 @@ impl advisor_server::Advisor for Advisor {
         &self,
         request: Request<PlanDrainRequest>,
     ) -> Result<Response<PlanDrainResponse>, Status> {
-        let view = self.leadership.linearizable_view().await.map_err(not_leader)?;
-        let now = self.clock.now();
+        let view = self.read().await?;
+        let now = self.now();
         run_blocking(move || plan::drain::answer(&view, request.get_ref(), now)).await
     }
 }

@@ -105,7 +105,6 @@ use self::{
 
 pub use self::{
     access::{Access, CallerAddress},
-    advisor::Advisor,
     api_layer::{ApiLayer, GrpcCalls},
     audit::audited,
     backup::BackupService,
@@ -187,8 +186,6 @@ pub struct Services {
     pub watch: Watch,
     /// Root and node certificates.
     pub certificates: CaService,
-    /// Explanations and plans.
-    pub advisor: Advisor,
     /// The state of this daemon's actors.
     pub diagnostics: Diagnostics,
     /// Messages of other managers.
@@ -235,7 +232,7 @@ impl Services {
         let conditions =
             ConditionsServer::new(conditions::ConditionService::new(self.control.clone()));
         let permissions = permissions::PermissionService::new(self.control.clone());
-        let advisor = AdvisorServer::new(self.advisor.clone());
+        let advisor = AdvisorServer::new(self.control.clone());
         let volumes = LocalVolumeService { control: self.control.clone(), exec: self.exec.clone() };
         let volume_backups = VolumeBackupsServer::new(volumes.clone());
         let volume_data = VolumeDataServer::new(volumes.clone());

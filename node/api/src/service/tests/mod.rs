@@ -55,7 +55,7 @@ use tonic::{
 use tower::service_fn;
 
 use super::{
-    Access, Advisor, ApiLayer, CaService, Control, Diagnostics, Dispatcher, LogBroker, Membership,
+    Access, ApiLayer, CaService, Control, Diagnostics, Dispatcher, LogBroker, Membership,
     RaftReader, Services, ShutdownSignal, Watch, serve_socket,
 };
 
@@ -183,7 +183,6 @@ impl World {
         let tls = credentials.client_config().expect("a configuration");
         let services = Services {
             control: Control::new(leadership.clone(), environment().clock),
-            advisor: Advisor::new(leadership.clone(), environment().clock),
             certificates: CaService::new(leadership.clone(), "n1".into(), end.clone()),
             watch: Watch::new(store.clone(), raft.recipient(), end.clone()),
             diagnostics: Diagnostics::new(registry),

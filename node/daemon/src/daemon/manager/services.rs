@@ -8,8 +8,8 @@ use actors_security::{access::logic::ApiListener, ca::logic::Subject};
 use actors_state::{raft::RaftNode, store::Store};
 use anyhow::Context;
 use node_api::service::{
-    self, Access, Advisor, ApiLayer, BackupService, CaService, Control, Diagnostics, Membership,
-    Proxy, Services, Watch,
+    self, Access, ApiLayer, BackupService, CaService, Control, Diagnostics, Membership, Proxy,
+    Services, Watch,
 };
 use node_docker_api::ImageService;
 use node_images::BlobStore;
@@ -169,9 +169,8 @@ impl ManagerRuntime {
         let clock = context.environment.clock.clone();
         let leadership = raft_reader(store, raft);
         Services {
-            control: Control::new(leadership.clone(), clock.clone())
+            control: Control::new(leadership.clone(), clock)
                 .with_signer(RootSigner::new(node.credentials.clone())),
-            advisor: Advisor::new(leadership.clone(), clock),
             watch: Watch::new(store.clone(), raft.recipient(), end.clone()),
             certificates: CaService::new(leadership.clone(), node_id.clone(), end.clone()),
             monitor: service::MonitorService::new(
