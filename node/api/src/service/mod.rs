@@ -241,7 +241,7 @@ impl Services {
         let sent_folders = SentFoldersServer::new(volumes.clone());
         let volume_moves = VolumeMovesServer::new(volumes.clone());
         let changes = ChangesServer::new(changes::ChangeCalls::new(volumes.clone()));
-        let projects = ProjectsServer::new(projects::ProjectCalls::new(volumes.clone()));
+        let projects = ProjectsServer::new(volumes.clone());
         let volumes = LocalVolumesServer::new(volumes);
         let viewer = ViewerServer::new(ViewerService {
             control: self.control.clone(),

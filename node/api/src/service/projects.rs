@@ -25,17 +25,6 @@ const TASKS_MAX: usize = 10_000;
 const IMAGE_NAME_BYTES_MAX: usize = 1024;
 const CREDENTIAL_BYTES_MAX: usize = 64 * 1024;
 
-/// Serves the calls about the commands of projects on one listener.
-pub(super) struct ProjectCalls {
-    volumes: LocalVolumeService,
-}
-
-impl ProjectCalls {
-    pub(super) fn new(volumes: LocalVolumeService) -> Self {
-        Self { volumes }
-    }
-}
-
 fn check_count(count: usize, limit: usize, noun: &str) -> Result<(), Status> {
     if count > limit {
         return Err(Status::invalid_argument(format!("ask for at most {limit} {noun} at once")));
@@ -51,13 +40,13 @@ pub(super) fn unknown_command(project: &str) -> Error {
 }
 
 #[tonic::async_trait]
-impl Projects for ProjectCalls {
+impl Projects for LocalVolumeService {
     async fn get_command(
         &self,
         request: Request<GetCommandRequest>,
     ) -> Result<Response<ProjectCommand>, Status> {
         let GetCommandRequest { project, id } = request.into_inner();
-        let stored = find(&self.volumes.control.read().await?, &project, &id);
+        let stored = find(&self.control.read().await?, &project, &id);
 
         checked(stored.ok_or_else(|| unknown_command(&project))).map(Response::new)
     }
@@ -72,8 +61,8 @@ impl Projects for ProjectCalls {
             check_count(name.len(), IMAGE_NAME_BYTES_MAX, "bytes of one name")?;
         }
 
-        let view = self.volumes.control.read().await?;
-        let absent_names = self.volumes.node_calls().find_absent_images(&view, names).await;
+        let view = self.control.read().await?;
+        let absent_names = self.node_calls().find_absent_images(&view, names).await;
         Ok(Response::new(FindImagesResponse { absent_names }))
     }
 
@@ -85,8 +74,8 @@ impl Projects for ProjectCalls {
         let name_bytes = spec.container().map_or(0, |container| container.image.len());
         check_count(name_bytes, IMAGE_NAME_BYTES_MAX, "bytes of one name")?;
 
-        let view = self.volumes.control.read().await?;
-        Ok(Response::new(self.volumes.node_calls().locate_image(&view, &spec).await))
+        let view = self.control.read().await?;
+        Ok(Response::new(self.node_calls().locate_image(&view, &spec).await))
     }
 
     async fn pull_image(
@@ -98,9 +87,9 @@ impl Projects for ProjectCalls {
         check_count(image.name.len(), IMAGE_NAME_BYTES_MAX, "bytes of one name")?;
         check_count(image.registry_auth.len(), CREDENTIAL_BYTES_MAX, "bytes of credentials")?;
 
-        let view = self.volumes.control.read().await?;
+        let view = self.control.read().await?;
         let node = node_id.as_str().into();
-        Ok(Response::new(self.volumes.node_calls().pull_image(&view, &node, image).await))
+        Ok(Response::new(self.node_calls().pull_image(&view, &node, image).await))
     }
 
     async fn find_remnants(
@@ -110,8 +99,8 @@ impl Projects for ProjectCalls {
         let PlacedTasks { tasks } = request.into_inner();
         check_count(tasks.len(), TASKS_MAX, "tasks")?;
 
-        let view = self.volumes.control.read().await?;
-        let tasks = self.volumes.node_calls().find_remnants(&view, tasks).await;
+        let view = self.control.read().await?;
+        let tasks = self.node_calls().find_remnants(&view, tasks).await;
         Ok(Response::new(PlacedTasks { tasks }))
     }
 
@@ -119,7 +108,7 @@ impl Projects for ProjectCalls {
         &self,
         request: Request<FindProtectedVolumesRequest>,
     ) -> Result<Response<FindProtectedVolumesResponse>, Status> {
-        let view = self.volumes.control.read().await?;
+        let view = self.control.read().await?;
 
         run_blocking(move || {
             let projects = protecting_projects(&view, &request.get_ref().names);
