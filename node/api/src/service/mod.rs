@@ -246,7 +246,6 @@ impl Services {
         let viewer = ViewerServer::new(ViewerService {
             control: self.control.clone(),
             watch: self.watch.clone(),
-            leadership: self.leadership.clone(),
         });
 
         task_list::routes(self.control.clone())

@@ -13,14 +13,13 @@ use protocol::{
 };
 use tonic::{Request, Response, Status};
 
-use super::{Control, RaftReader, Watch, access::calling_node};
+use super::{Control, Watch, access::calling_node};
 
 /// Answers the nodes of tasks with the role `viewer`.
 #[derive(Clone)]
 pub(super) struct ViewerService {
     pub(super) control: Control,
     pub(super) watch: Watch,
-    pub(super) leadership: RaftReader,
 }
 
 /// Generates methods that call the method of `Control` with the same name, in the form
@@ -48,7 +47,7 @@ impl Viewer for ViewerService {
         &self,
         request: Request<wire::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let (node, store) = (calling_node(&request)?, self.leadership.store.clone());
+        let (node, store) = (calling_node(&request)?, self.control.store());
         let changes = self.watch.watch(request).await?.into_inner();
         let changes = changes.take_while(move |_| ready(may_view(&node, &store.view())));
 
