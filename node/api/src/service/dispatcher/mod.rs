@@ -9,10 +9,7 @@ use actors_sessions::dispatcher::{
     self, CheckSession, DispatcherHandle, Error, OpenAssignments, OpenSession, UpdateTaskStatus,
     UpdateVolumeStatus,
 };
-use futures_util::{
-    StreamExt,
-    stream::{self, BoxStream},
-};
+use futures_util::{StreamExt, stream};
 use node_transport::{managers::session_peers::SessionPeers, remote::MemberAddresses};
 use prost::Message as _;
 use protocol::{
@@ -26,12 +23,14 @@ use protocol::{
     },
 };
 use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use self::task_list::TaskList;
 use super::{
     ShutdownSignal,
     access::{LocalAddress, calling_address, calling_node},
+    streams::ResponseStream,
 };
 
 /// The largest encoded description of a node. It is stored with the node and sent in lists of nodes.
@@ -48,8 +47,6 @@ pub struct Dispatcher {
     /// Resolves when the daemon ends. Sessions have no other end.
     end: ShutdownSignal,
 }
-
-type AgentStream<T> = BoxStream<'static, Result<T, Status>>;
 
 impl Dispatcher {
     /// Calls fail while `handle` has no dispatcher. `own` is this node, and `directory` has the
@@ -73,10 +70,8 @@ impl Dispatcher {
         dispatcher: Address<dispatcher::Dispatcher>,
         of: CheckSession,
         messages: mpsc::Receiver<T>,
-    ) -> AgentStream<T> {
-        let messages = stream::unfold(messages, |mut messages| async move {
-            messages.recv().await.map(|message| (Ok(message), messages))
-        });
+    ) -> ResponseStream<T> {
+        let messages = ReceiverStream::new(messages).map(Ok);
         let why = async move {
             Err(match dispatcher.send(of).await {
                 Ok(Err(error)) => refused(&error),
@@ -92,7 +87,7 @@ impl Dispatcher {
         &self,
         node: NodeId,
         session: SessionId,
-    ) -> Result<AgentStream<AssignmentsMessage>, Status> {
+    ) -> Result<ResponseStream<AssignmentsMessage>, Status> {
         let dispatcher = self.dispatcher()?;
         let of = CheckSession { node: node.clone(), session: session.clone() };
         let messages = ask(&dispatcher, OpenAssignments { node, session }).await?;
@@ -126,9 +121,9 @@ fn refused(error: &Error) -> Status {
 
 #[tonic::async_trait]
 impl dispatcher_server::Dispatcher for Dispatcher {
-    type SessionStream = AgentStream<SessionMessage>;
-    type AssignmentsStream = AgentStream<AssignmentsMessage>;
-    type TasksStream = AgentStream<TasksMessage>;
+    type SessionStream = ResponseStream<SessionMessage>;
+    type AssignmentsStream = ResponseStream<AssignmentsMessage>;
+    type TasksStream = ResponseStream<TasksMessage>;
 
     async fn session(
         &self,
