@@ -32,17 +32,16 @@ trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
 
 impl<I> ServerConnection<I> {
-    /// Waits for the HTTP/2 preface of a client. `read` contains what was already read from `stream`.
+    /// Waits for the HTTP/2 preface of a client.
     ///
     /// The HTTP/2 server would wait for the preface without a timeout, so it is read here, where
     /// the caller sets one.
     pub(crate) async fn begin(
-        read: Vec<u8>,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         info: I,
         permit: OwnedSemaphorePermit,
     ) -> io::Result<Self> {
-        let stream = Box::new(read_preface(read, stream).await?);
+        let stream = Box::new(read_preface(stream).await?);
         Ok(Self { stream, info, room: vec![permit] })
     }
 
@@ -54,10 +53,8 @@ impl<I> ServerConnection<I> {
 }
 
 /// Reads the HTTP/2 preface, and returns a stream that begins with it again.
-async fn read_preface<S: AsyncRead + Unpin>(
-    mut read: Vec<u8>,
-    mut stream: S,
-) -> io::Result<Rewind<S>> {
+async fn read_preface<S: AsyncRead + Unpin>(mut stream: S) -> io::Result<Rewind<S>> {
+    let mut read = Vec::new();
     while PREFACE.starts_with(&read) && read.len() < PREFACE.len() {
         let missing = u64::try_from(PREFACE.len() - read.len()).expect("a few bytes");
         if (&mut stream).take(missing).read_buf(&mut read).await? == 0 {
@@ -124,7 +121,7 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("one");
         runtime.block_on(async {
             let (read, rest) = bytes.split_at(first.min(bytes.len()));
-            let mut stream = read_preface(read.to_vec(), rest).await.ok()?;
+            let mut stream = read_preface(Rewind::new(read.to_vec(), rest)).await.ok()?;
             let mut all = Vec::new();
             stream.read_to_end(&mut all).await.ok()?;
             Some(all)

@@ -56,7 +56,7 @@ impl Acceptor for Crowd {
                 if begun.load(Ordering::Relaxed) >= meet {
                     let (mut client, stream) = duplex(64);
                     client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await?;
-                    return ServerConnection::begin(Vec::new(), stream, (), permit).await;
+                    return ServerConnection::begin(stream, (), permit).await;
                 }
                 thread::sleep(Duration::from_millis(10));
             }

@@ -142,17 +142,17 @@ async fn handshake(
 
     if let Some(known) = peer.operator.as_ref().and_then(|operator| operator.known.clone()) {
         let stream = connections.track_operator(known, stream)?;
-        return ServerConnection::begin(Vec::new(), stream, peer, room).await;
+        return ServerConnection::begin(stream, peer, room).await;
     }
     match peer.certificate.clone() {
         Some(shown) => {
             let stream = connections.track(shown, stream);
-            ServerConnection::begin(Vec::new(), stream, peer, room).await
+            ServerConnection::begin(stream, peer, room).await
         }
         None => {
             let crowded = |_| io::Error::other("too many callers without a certificate");
             let permit = anonymous.try_acquire_owned().map_err(crowded)?;
-            Ok(ServerConnection::begin(Vec::new(), stream, peer, room).await?.with_permit(permit))
+            Ok(ServerConnection::begin(stream, peer, room).await?.with_permit(permit))
         }
     }
 }

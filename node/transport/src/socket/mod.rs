@@ -147,10 +147,10 @@ impl Acceptor for ControlAcceptor {
             let first = vec![stream.read_u8().await?];
             if first[0] == TLS_HANDSHAKE {
                 let stream = AnyAuthority::new(tls.accept(Rewind::new(first, stream)).await?);
-                ServerConnection::begin(Vec::new(), stream, client, permit).await
+                ServerConnection::begin(stream, client, permit).await
             } else {
                 let stream = AnyAuthority::new(Rewind::new(first, stream));
-                ServerConnection::begin(Vec::new(), stream, client, permit).await
+                ServerConnection::begin(stream, client, permit).await
             }
         })
     }
