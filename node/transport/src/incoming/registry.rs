@@ -26,6 +26,7 @@ struct ConnectionTable<T> {
     open: ArcSwap<OrdMap<u64, OpenConnection<T>>>,
 }
 
+#[derive(Clone)]
 pub(crate) struct OpenConnection<T> {
     pub(crate) client: T,
     /// Dropping the last clone closes the connection.
@@ -35,12 +36,6 @@ pub(crate) struct OpenConnection<T> {
 impl<T> Clone for ConnectionRegistry<T> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
-    }
-}
-
-impl<T: Clone> Clone for OpenConnection<T> {
-    fn clone(&self) -> Self {
-        Self { client: self.client.clone(), _hold: self._hold.clone() }
     }
 }
 
