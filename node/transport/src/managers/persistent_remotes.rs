@@ -87,22 +87,14 @@ impl PersistentRemotes {
 
     /// Adds the address of a manager, and saves the list so that the node also knows the address after a restart.
     pub fn add_address(&self, address: &str) {
-        self.0.remotes.rcu(|remotes| {
-            let mut remotes = Remotes::clone(remotes);
-            remotes.add_address(address);
-            remotes
-        });
+        self.change_in_memory(|remotes| remotes.add_address(address));
 
         self.0.is_stale.store(true, Ordering::SeqCst);
         self.write();
     }
 
     fn observe(&self, remote: &Remote, outcome: Observation) {
-        self.0.remotes.rcu(|remotes| {
-            let mut remotes = Remotes::clone(remotes);
-            remotes.observe_if_known(remote, outcome);
-            remotes
-        });
+        self.change_in_memory(|remotes| remotes.observe_if_known(remote, outcome));
     }
 
     /// Applies a new list of managers, and saves it if the known managers have changed.
@@ -116,12 +108,17 @@ impl PersistentRemotes {
         self.change(|remotes| remotes.keep_members(members));
     }
 
-    fn change(&self, change: impl Fn(&mut Remotes)) {
-        let before = self.0.remotes.rcu(|remotes| {
+    /// Returns the managers from before the change.
+    fn change_in_memory(&self, change: impl Fn(&mut Remotes)) -> Arc<Remotes> {
+        self.0.remotes.rcu(|remotes| {
             let mut remotes = Remotes::clone(remotes);
             change(&mut remotes);
             remotes
-        });
+        })
+    }
+
+    fn change(&self, change: impl Fn(&mut Remotes)) {
+        let before = self.change_in_memory(change);
         if !before.known().eq(self.0.remotes.load().known()) {
             self.0.is_stale.store(true, Ordering::SeqCst);
             self.write();
