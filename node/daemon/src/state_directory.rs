@@ -10,6 +10,8 @@ use std::{
 };
 
 use node_shim::Stat;
+use node_transport::identity::CertificateChain;
+use protocol::id::NodeId;
 
 /// Folders of the state directory.
 pub const CERTIFICATES: &str = "certificates";
@@ -185,6 +187,12 @@ impl StateDirectory {
     pub fn path(&self) -> &Path {
         &self.path
     }
+}
+
+/// Returns the ID of the node whose certificate is in a state directory.
+pub fn node_id(state: &Path) -> Option<NodeId> {
+    let certificate = fs::read(state.join(CERTIFICATES).join("swarm-node.crt")).ok()?;
+    Some(CertificateChain::parse(&certificate).ok()?.subject.node_id)
 }
 
 /// Whether a directory contains the state of this daemon: tasks or a raft log.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::{FutureExt, TryFutureExt, future::BoxFuture};
 use node_os::atomic_file::{MODE_PRIVATE, sync_folder, write_durable};
 use node_transport::{
-    identity::{CertificateChain, Issuer},
+    identity::Issuer,
     remote::{PersistentRemotes, Removal},
 };
 use protocol::id::NodeId;
@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::{
     configuration::Configuration,
-    state_directory::{CERTIFICATES, RAFT, RAFT_GONE, SETTINGS, WORKER},
+    state_directory::{CERTIFICATES, RAFT, RAFT_GONE, SETTINGS, WORKER, node_id},
 };
 
 /// The marker file, which contains the ID of the removed node.
@@ -106,11 +106,6 @@ pub(crate) fn prepare(state: &Path, configuration: &Configuration) -> Result<()>
 /// Marks a node as removed that has failed to create or to join a cluster.
 pub(crate) fn abandon(state: &Path) -> Result<()> {
     mark(state, &node_id(state).unwrap_or_default()).context(UNREADABLE)
-}
-
-fn node_id(state: &Path) -> Option<NodeId> {
-    let certificate = fs::read(state.join(CERTIFICATES).join("swarm-node.crt")).ok()?;
-    Some(CertificateChain::parse(&certificate).ok()?.subject.node_id)
 }
 
 /// Deletes the marker file, because the node belongs to a cluster.

@@ -1,11 +1,7 @@
 //! The containers of a temporary cluster: a sample, if the engine of this machine has a suitable
 //! image, and what nodes have not removed yet.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{path::Path, time::Duration};
 
 use anyhow::{Result, bail};
 use bollard::{
@@ -14,9 +10,11 @@ use bollard::{
     query_parameters::ListImagesOptions,
 };
 use node_containers::EngineAddress;
-use node_daemon::{configuration::Configuration, state_directory::CONTAINERS};
+use node_daemon::{
+    configuration::Configuration,
+    state_directory::{CONTAINERS, node_id},
+};
 use node_executor::ExecutorKind;
-use node_transport::identity::CertificateChain;
 use protocol::{
     image::ImageReference,
     wire::{ContainerSpec, ServiceSpec},
@@ -35,9 +33,6 @@ const IMAGES_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long nodes may take to remove their containers.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// The certificate of a node, in its state directory.
-const CERTIFICATE: &str = "certificates/swarm-node.crt";
 
 /// A service that runs an image of this machine.
 #[derive(Debug)]
@@ -115,21 +110,17 @@ pub(super) async fn await_removal(folder: &Path) -> Result<()> {
 /// Returns the command that removes the containers that nodes have left, if there may be any.
 pub(super) fn removal_command(folder: &Path) -> Option<String> {
     let owners = states(folder).filter(|state| has_entries(&state.join(CONTAINERS)));
-    let containers = owners.filter_map(node_id).map(|node| {
+    let containers = owners.filter_map(|state| node_id(&state)).map(|node| {
         format!("$(docker ps --all --quiet --filter label=com.docker.swarm.node.id={node})")
     });
     let containers: Vec<_> = containers.collect();
     (!containers.is_empty()).then(|| format!("docker rm --force {}", containers.join(" ")))
 }
 
-/// Returns the ID of the node with this state directory.
-fn node_id(state: PathBuf) -> Option<String> {
-    let certificate = fs::read(state.join(CERTIFICATE)).ok()?;
-    Some(CertificateChain::parse(&certificate).ok()?.subject.node_id.to_string())
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use actors_runtime::environment::Clock;
 
     use super::*;
