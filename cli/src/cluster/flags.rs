@@ -1,13 +1,11 @@
 //! The flags of `cluster update`, and what they change in a spec.
 
-use std::collections::BTreeMap;
-
 use clap::{Args, value_parser};
 use prost_types::Duration;
 use protocol::{
     backup_due,
-    swarm::{PlacementStrategy, SetNotificationsRequest},
-    wire::{ClusterSpec, Driver, ExternalCa, KeyRotation, UpdateClusterRequest, Version},
+    swarm::PlacementStrategy,
+    wire::{ClusterSpec, Driver, KeyRotation, UpdateClusterRequest, Version},
 };
 use swarm_client::{Error, time};
 
@@ -15,14 +13,14 @@ use super::{http_flags::HttpFlags, notifications::NotificationFlags};
 use crate::value::{self, Authority, List};
 
 /// `cluster update`.
-#[derive(Args)]
+#[derive(Args, Clone, Debug, Default, PartialEq)]
 pub(crate) struct UpdateCluster {
     /// Cluster ID or name
     #[arg(default_value = "default")]
-    cluster: String,
+    pub(super) cluster: String,
     /// Require an unlock key when a manager starts
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    autolock: Option<bool>,
+    pub(super) autolock: Option<bool>,
     /// Report the backup as overdue after this time from now, such as 26h; 0 to expect none
     #[arg(long, value_name = "DURATION", value_parser = value::duration)]
     backup_due: Option<Duration>,
@@ -54,16 +52,16 @@ pub(crate) struct UpdateCluster {
     rebalance_per_minute: Option<u32>,
     /// End a suspected partition: mark unresponsive nodes as down and replace their tasks
     #[arg(long)]
-    replace_silent: bool,
+    pub(super) replace_silent: bool,
     /// Have each manager encrypt its log with a new key
     #[arg(long)]
-    rotate_data_key: bool,
+    pub(super) rotate_data_key: bool,
     /// Rotate the worker or manager join token
     #[arg(long, allow_hyphen_values = true)]
     rotate_join_token: Option<String>,
     /// Rotate the unlock key
     #[arg(long)]
-    rotate_unlock_key: bool,
+    pub(super) rotate_unlock_key: bool,
     /// Number of earlier specs kept per service, 0 to 100 [default: 10]
     #[arg(long, value_parser = value_parser!(u32).range(0..=100))]
     service_history: Option<u32>,
@@ -73,7 +71,7 @@ pub(crate) struct UpdateCluster {
     /// Encrypt all overlay networks with WireGuard, ingress included; =false also admits nodes with public addresses
     /// [default: true if the first manager had a public address]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    encrypt_networks: Option<bool>,
+    pub(super) encrypt_networks: Option<bool>,
     /// Publish the ingress ports of containers on IPv6 too [default: false]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     publish_ipv6: Option<bool>,
@@ -90,82 +88,35 @@ pub(crate) struct UpdateCluster {
     #[command(flatten)]
     http: Box<HttpFlags>,
     #[command(flatten)]
-    notifications: NotificationFlags,
-}
-
-/// The changes of an update.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct ClusterChanges {
-    pub(super) rotation: KeyRotation,
-    pub(super) rotate_data_key: bool,
-    pub(super) autolock: Option<bool>,
-    backup_due: Option<Duration>,
-    certificate_expiry: Option<Duration>,
-    exec: Option<bool>,
-    external: Option<Vec<ExternalCa>>,
-    heartbeat_period: Option<Duration>,
-    log_driver: Option<String>,
-    log_options: Option<BTreeMap<String, String>>,
-    rebalance_per_minute: Option<u32>,
-    service_history: Option<u32>,
-    strategy: Option<PlacementStrategy>,
-    task_docker_api: Option<bool>,
-    pub(super) encrypt_networks: Option<bool>,
-    publish_ipv6: Option<bool>,
-    require_volumes: Option<bool>,
-    task_history: Option<i64>,
-    http: Box<HttpFlags>,
-    pub(super) replace_silent: bool,
-    pub(super) notifications: Option<SetNotificationsRequest>,
+    pub(super) notifications: NotificationFlags,
 }
 
 impl UpdateCluster {
-    /// Returns the name or ID of the cluster, and the changes.
-    pub(super) fn changes(self) -> Result<(String, ClusterChanges), Error> {
-        let role = self.rotate_join_token.as_deref().map(str::to_lowercase);
-        let is = |wanted: &str| role.as_deref() == Some(wanted);
-        if role.is_some() && !is("worker") && !is("manager") {
+    /// Rejects the invalid values that the parser lets through.
+    pub(super) fn check(&self) -> Result<(), Error> {
+        let names_role = self.rotates_token_of("worker") || self.rotates_token_of("manager");
+        if self.rotate_join_token.is_some() && !names_role {
             return Err(Error::usage(
                 "--rotate-join-token flag must be followed by 'worker' or 'manager'",
             ));
         }
-        let rotation = KeyRotation {
-            worker_join_token: is("worker"),
-            manager_join_token: is("manager"),
-            manager_unlock_key: self.rotate_unlock_key,
-        };
-        let external = self.external_ca.map(|all| all.into_iter().map(|one| one.0).collect());
-        let external = external.or(self.no_external_ca.then(Vec::new));
+
         self.http.check()?;
-
-        let changes = ClusterChanges {
-            http: self.http,
-            rotation,
-            rotate_data_key: self.rotate_data_key,
-            autolock: self.autolock,
-            backup_due: self.backup_due,
-            certificate_expiry: self.certexpiry,
-            exec: self.exec,
-            external,
-            heartbeat_period: self.heartbeatperiod,
-            log_driver: self.log_driver,
-            log_options: List::join(self.log_opt.as_deref()).map(|items| value::options(&items)),
-            rebalance_per_minute: self.rebalance_per_minute,
-            service_history: self.service_history,
-            strategy: self.strategy,
-            task_docker_api: self.task_docker_api,
-            encrypt_networks: self.encrypt_networks,
-            publish_ipv6: self.publish_ipv6,
-            require_volumes: self.sticky.map(|policy| policy == "require"),
-            task_history: self.taskhistory,
-            replace_silent: self.replace_silent,
-            notifications: self.notifications.request()?,
-        };
-        Ok((self.cluster, changes))
+        self.notifications.request().map(drop)
     }
-}
 
-impl ClusterChanges {
+    fn rotates_token_of(&self, role: &str) -> bool {
+        self.rotate_join_token.as_ref().is_some_and(|given| given.to_lowercase() == role)
+    }
+
+    pub(super) fn rotation(&self) -> KeyRotation {
+        KeyRotation {
+            worker_join_token: self.rotates_token_of("worker"),
+            manager_join_token: self.rotates_token_of("manager"),
+            manager_unlock_key: self.rotate_unlock_key,
+        }
+    }
+
     /// Returns the update request. There is none if all flags are of those that change no spec.
     pub(super) fn request(
         &self,
@@ -185,16 +136,20 @@ impl ClusterChanges {
             cluster_id: id.to_owned(),
             cluster_version: version,
             spec: Some(spec),
-            rotation: Some(self.rotation),
+            rotation: Some(self.rotation()),
         })
     }
 
     /// Whether there are flags, and none of them changes the spec.
     fn is_only_outside_spec(&self) -> bool {
-        let has_outside_flag = self.replace_silent || self.notifications.is_some();
-        let others = Self { replace_silent: false, notifications: None, ..self.clone() };
+        let no_flags = Self { cluster: self.cluster.clone(), ..Self::default() };
+        let others = Self {
+            replace_silent: false,
+            notifications: NotificationFlags::default(),
+            ..self.clone()
+        };
 
-        has_outside_flag && others == Self::default()
+        *self != no_flags && others == no_flags
     }
 
     /// Returns a warning for each list of a spec from which the changes drop items.
@@ -208,11 +163,11 @@ impl ClusterChanges {
         let urls = |spec: &ClusterSpec| {
             spec.ca_config.clone().unwrap_or_default().external_cas.into_iter().map(|one| one.url)
         };
-        let flag = if self.log_options.is_some() { "log-opt" } else { "log-driver" };
+        let flag = if self.log_opt.is_some() { "log-opt" } else { "log-driver" };
         let warnings = [
             value::dropped_warning(flag, None, options(before), options(&after)),
             value::dropped_warning("external-ca", None, urls(before), urls(&after))
-                .filter(|_| self.external.as_ref().is_some_and(|list| !list.is_empty())),
+                .filter(|_| self.external_ca.is_some()),
         ];
         warnings.into_iter().flatten().collect()
     }
@@ -223,7 +178,7 @@ impl ClusterChanges {
             let due_at = (seconds != 0).then(|| time::now().seconds.saturating_add(seconds));
             backup_due::set(spec, due_at);
         }
-        if let Some(limit) = self.task_history {
+        if let Some(limit) = self.taskhistory {
             spec.orchestration.get_or_insert_default().task_history_retention_limit = limit;
         }
         if let Some(count) = self.rebalance_per_minute {
@@ -235,26 +190,29 @@ impl ClusterChanges {
         if let Some(strategy) = self.strategy {
             spec.orchestration.get_or_insert_default().set_strategy(strategy);
         }
-        if let Some(expiry) = self.certificate_expiry {
+        if let Some(expiry) = self.certexpiry {
             spec.ca_config.get_or_insert_default().node_cert_expiry = Some(expiry);
         }
-        if let Some(external) = &self.external {
-            spec.ca_config.get_or_insert_default().external_cas.clone_from(external);
+        if self.external_ca.is_some() || self.no_external_ca {
+            let external = self.external_ca.iter().flatten().map(|one| one.0.clone());
+            spec.ca_config.get_or_insert_default().external_cas = external.collect();
         }
-        if let Some(period) = self.heartbeat_period {
+        if let Some(period) = self.heartbeatperiod {
             spec.dispatcher.get_or_insert_default().heartbeat_period = Some(period);
         }
         if let Some(name) = self.log_driver.clone() {
             let driver = Driver { name, ..Driver::default() };
             spec.task_defaults.get_or_insert_default().log_driver = Some(driver);
         }
-        if let Some(options) = &self.log_options {
+        if let Some(items) = List::join(self.log_opt.as_deref()) {
             let defaults = spec.task_defaults.get_or_insert_default();
-            defaults.log_driver.get_or_insert_default().options.clone_from(options);
+            defaults.log_driver.get_or_insert_default().options = value::options(&items);
         }
         spec.encrypt_networks = self.encrypt_networks.or(spec.encrypt_networks);
         spec.publish_ipv6 = self.publish_ipv6.or(spec.publish_ipv6);
-        spec.require_volumes = self.require_volumes.or(spec.require_volumes);
+        if let Some(policy) = &self.sticky {
+            spec.require_volumes = Some(policy == "require");
+        }
         self.http.apply(spec).expect("the values were checked");
         spec.exec = self.exec.or(spec.exec);
         spec.task_docker_api = self.task_docker_api.or(spec.task_docker_api);

@@ -30,7 +30,7 @@ use swarm_client::{
     retry::retry_on_conflict,
 };
 
-use self::flags::{ClusterChanges, UpdateCluster};
+use self::flags::UpdateCluster;
 use crate::{
     backup,
     connection::Connection,
@@ -122,8 +122,8 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Unlock => lock::unlock(connection.open_node().await?).await,
         Command::UnlockKey(arguments) => lock::print_key(&mut client.await?, arguments).await,
         Command::Update(flags) => {
-            let (cluster, changes) = flags.changes()?;
-            update(&mut client.await?, &cluster, &changes).await
+            flags.check()?;
+            update(&mut client.await?, &flags).await
         }
     }
 }
@@ -184,14 +184,14 @@ fn check_all_stored(wanted: &ClusterSpec, stored: &ClusterSpec) -> Result<(), Er
 
 /// Applies the flags of `cluster update`, and prints the ID of the cluster. A change of autolock or of the unlock
 /// key is complete only when the managers have applied it on disk, so the command waits for that.
-async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Result<(), Error> {
+async fn update(client: &mut Client, changes: &UpdateCluster) -> Result<(), Error> {
     // The URLs come first, because their test is the step that is most likely to fail.
-    if let Some(request) = &changes.notifications {
-        client.cluster(name).await?;
+    if let Some(request) = &changes.notifications.request()? {
+        client.cluster(&changes.cluster).await?;
         notifications::set(client, request).await?;
     }
 
-    let id = retry_on_conflict(async || write_spec(client, name, changes).await).await?;
+    let id = retry_on_conflict(async || write_spec(client, changes).await).await?;
     // `--replace-silent` is no part of the spec. It ends a suspected partition, which the API calls a doubt, so
     // that the tasks of unresponsive nodes are replaced.
     if changes.replace_silent {
@@ -200,7 +200,7 @@ async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Re
     }
     text::print_line(id)?;
 
-    let rotates_key = changes.rotation.manager_unlock_key;
+    let rotates_key = changes.rotate_unlock_key;
     if rotates_key || changes.autolock.is_some() {
         let prints_key = rotates_key || changes.autolock == Some(true);
         lock::confirm_change(client, prints_key).await?;
@@ -210,12 +210,8 @@ async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Re
 
 /// Reads a cluster, writes its changed spec, and prints the warnings about the change. Returns the cluster's ID.
 /// Fails if Docker has silently dropped a setting that it does not know.
-async fn write_spec(
-    client: &mut Client,
-    name: &str,
-    changes: &ClusterChanges,
-) -> Result<String, Error> {
-    let mut cluster = client.cluster(name).await?;
+async fn write_spec(client: &mut Client, changes: &UpdateCluster) -> Result<String, Error> {
+    let mut cluster = client.cluster(&changes.cluster).await?;
     let before = cluster.spec.take().unwrap_or_default();
     let version = cluster.meta.and_then(|meta| meta.version);
     let mut warnings = changes.dropped_warnings(&before);

@@ -8,7 +8,7 @@ use protocol::{
 };
 use swarm_client::Error;
 
-use super::{Command, flags::ClusterChanges, page};
+use super::{Command, flags::UpdateCluster, page};
 
 #[derive(Parser)]
 struct Typed {
@@ -16,12 +16,12 @@ struct Typed {
     command: Command,
 }
 
-fn typed(flags: &str) -> Result<ClusterChanges, Error> {
+fn typed(flags: &str) -> Result<UpdateCluster, Error> {
     let words = ["cluster", "update", "default"].into_iter().chain(flags.split_whitespace());
     let Command::Update(update) = Typed::try_parse_from(words).unwrap().command else {
         panic!("an update was typed");
     };
-    update.changes().map(|(_, changes)| changes)
+    update.check().map(|()| update)
 }
 
 fn updated(before: &ClusterSpec, flags: &str) -> ClusterSpec {
@@ -32,7 +32,7 @@ fn updated(before: &ClusterSpec, flags: &str) -> ClusterSpec {
 
 #[test]
 fn notifications_are_turned_off_only_by_the_word_off() {
-    let request = typed("--notify off").unwrap().notifications.unwrap();
+    let request = typed("--notify off").unwrap().notifications.request().unwrap().unwrap();
     assert_eq!((request.url.as_deref(), request.heartbeat_url), (Some(""), None));
 
     for flags in ["--notify=", "--notify-heartbeat chat.example/planted"] {
@@ -81,7 +81,7 @@ fn log_options_apply_to_the_present_driver_and_dropped_ones_are_named() {
 
 #[test]
 fn rotation_flags_select_tokens_and_keys() {
-    let rotation = |flags| typed(flags).unwrap().rotation;
+    let rotation = |flags| typed(flags).unwrap().rotation();
     let none = KeyRotation::default();
     assert_eq!(rotation(""), none);
     let worker = KeyRotation { worker_join_token: true, ..none };
