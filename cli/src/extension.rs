@@ -5,7 +5,6 @@ use protocol::{
     swarm::{ListExtensionsRequest, extensions_client::ExtensionsClient},
     wire::{CreateExtensionRequest, Extension, GetExtensionRequest, RemoveExtensionRequest},
 };
-use serde_json::json;
 use swarm_client::{
     Client, Error,
     connect::ANSWER_BYTES_MAX,
@@ -76,15 +75,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             let mut client = client.await?;
             show_each(&names, format, async |name| {
                 let found = find(&mut client, name).await?;
-                match format {
-                    Format::Template(template) => {
-                        template.print([docker::object("Extension", &found)])
-                    }
-                    Format::Json => {
-                        json::print(&json!({ "extension": json::of("Extension", &found) }))
-                    }
-                    Format::Table => text::print(&page(&found)),
-                }
+                format.print_object("Extension", &found, &page(&found))
             })
             .await
         }

@@ -11,7 +11,6 @@ use protocol::wire::{
     CreateResourceRequest, GetResourceRequest, ListResourcesRequest, RemoveResourceRequest,
     Resource, UpdateResourceRequest, list_resources_request::Filters,
 };
-use serde_json::json;
 use swarm_client::{
     Client, Error,
     resolve::{by_id, only},
@@ -132,15 +131,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             let mut client = client.await?;
             show_each(&names, format, async |name| {
                 let found = find(&mut client, name).await?;
-                match format {
-                    Format::Template(template) => {
-                        template.print([docker::object("Resource", &found)])
-                    }
-                    Format::Json => {
-                        json::print(&json!({ "resource": json::of("Resource", &found) }))
-                    }
-                    Format::Table => text::print(&page(&found)),
-                }
+                format.print_object("Resource", &found, &page(&found))
             })
             .await
         }

@@ -9,7 +9,9 @@ mod tests;
 pub(crate) mod workload;
 
 use clap::{Args, ValueEnum};
+use prost::Message;
 use protocol::finding::FindingCode;
+use swarm_client::Error;
 
 pub(crate) use self::{
     filter::{
@@ -18,7 +20,10 @@ pub(crate) use self::{
     },
     template::Template,
 };
-use crate::{text, value::Invalid};
+use crate::{
+    text::{self, Page},
+    value::Invalid,
+};
 
 /// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -44,6 +49,22 @@ impl Format {
             return Template::parse(text).map(Self::Template);
         }
         Self::from_str(text, false).map_err(|_| Invalid::new("must be one of table, json"))
+    }
+
+    /// Prints one object of a kind, such as `Secret`. `page` is its form for people.
+    pub(crate) fn print_object(
+        self,
+        kind: &str,
+        object: &impl Message,
+        page: &Page,
+    ) -> Result<(), Error> {
+        match self {
+            Self::Table => text::print(page),
+            Self::Json => {
+                json::print(&serde_json::json!({ (kind.to_lowercase()): json::of(kind, object) }))
+            }
+            Self::Template(template) => template.print([docker::object(kind, object)]),
+        }
     }
 }
 

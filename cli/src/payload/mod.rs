@@ -9,7 +9,6 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use clap::Subcommand;
 use protocol::wire::{Secret, list_secrets_request::Filters};
-use serde_json::json;
 use swarm_client::{
     Client, Error,
     payload::{PayloadKind, versions},
@@ -111,8 +110,11 @@ async fn run(kind: PayloadKind, command: Command, connection: &Connection) -> Re
     match command {
         Command::Inspect { names, format } => {
             let mut client = client.await?;
-            show_each(&names, format, async |name| inspect(&mut client, kind, name, format).await)
-                .await
+            show_each(&names, format, async |name| {
+                let found = client.payload(kind, name).await?;
+                format.print_object(kind.name(), &found, &page::page(&found))
+            })
+            .await
         }
         Command::Ls(listing) => {
             let filters = output::common(&listing.output.filter)?;
@@ -168,20 +170,6 @@ async fn ls(
 fn created(object: &Secret) -> Option<(i64, i32)> {
     let created = object.meta.as_ref()?.created_at.as_ref()?;
     Some((created.seconds, created.nanos))
-}
-
-async fn inspect(
-    client: &mut Client,
-    kind: PayloadKind,
-    name: &str,
-    format: Format,
-) -> Result<(), Error> {
-    let found = client.payload(kind, name).await?;
-    match format {
-        Format::Template(template) => template.print([docker::object(kind.name(), &found)]),
-        Format::Json => json::print(&json!({ (kind.noun()): json::of(kind.name(), &found) })),
-        Format::Table => text::print(&page::page(&found)),
-    }
 }
 
 /// Changes labels, the only part of a secret or config that can change.
