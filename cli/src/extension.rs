@@ -144,9 +144,7 @@ fn listing(extensions: &[Extension], quiet: bool) -> Page {
 fn page(extension: &Extension) -> Page {
     let Extension { id, meta, annotations, description } = extension;
     let mut page = annotations::page_head(id, annotations.as_ref(), meta.as_ref());
-    if !description.is_empty() {
-        page.field("Description", description);
-    }
+    page.optional_field("Description", description);
     Layout::PAGE.align(&page)
 }
 

@@ -223,9 +223,7 @@ fn page(resource: &Resource) -> Page {
     let mut page = annotations::page_head(id, annotations.as_ref(), meta.as_ref());
     page.field("Kind", kind);
     if let Some(Any { type_url, value }) = payload {
-        if !type_url.is_empty() {
-            page.field("Type URL", type_url);
-        }
+        page.optional_field("Type URL", type_url);
         page.field("Payload", format!("{} bytes", value.len()));
     }
     Layout::PAGE.align(&page)

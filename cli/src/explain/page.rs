@@ -74,21 +74,15 @@ pub(super) fn task(task: &TaskExplanation, node: &str, nearest: &str) -> Page {
     }
     let (state, desired) = (task.state().as_str_name(), task.desired_state().as_str_name());
     page.field("State", format!("{state}, desired {desired}"));
-    if !node.is_empty() {
-        page.field("Node", node);
-    }
-    if !task.reason.is_empty() {
-        page.field("Reason", &task.reason);
-    }
+    page.optional_field("Node", node);
+    page.optional_field("Reason", &task.reason);
     if let Some(since) = &task.since {
         page.field("Since", human::relative(since, &text::now()));
     }
     if let Some(end) = &task.last_end {
         page.append(&end_lines(task, end));
     }
-    if !task.last_stop.is_empty() {
-        page.field("Last run", &task.last_stop);
-    }
+    page.optional_field("Last run", &task.last_stop);
     if let Some(restarts) = restarts(task) {
         page.field("Restarts", restarts);
     }

@@ -70,15 +70,10 @@ fn driver_lines(driver: &Driver, indent: &str) -> Page {
 fn config_lines(config: &IpamConfig) -> Page {
     let mut lines = Page::default();
     lines.heading("  IPAM Config:");
-    let parts = [
-        ("Family", config.family().as_str_name()),
-        ("Subnet", config.subnet.as_str()),
-        ("Range", config.range.as_str()),
-        ("Gateway", config.gateway.as_str()),
-    ];
-    for (label, value) in parts.into_iter().filter(|(_, value)| !value.is_empty()) {
-        lines.field(format!("    {label}"), value);
-    }
+    lines.field("    Family", config.family().as_str_name());
+    lines.optional_field("    Subnet", &config.subnet);
+    lines.optional_field("    Range", &config.range);
+    lines.optional_field("    Gateway", &config.gateway);
     if !config.reserved.is_empty() {
         lines.heading("    Reserved:");
         lines.append(&pairs(&config.reserved, "      "));

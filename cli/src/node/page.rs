@@ -89,29 +89,20 @@ pub(super) fn page(node: &Node) -> Page {
     let status = node.status.clone().unwrap_or_default();
     let mut page = Page::default();
     page.field("ID", &node.id);
-    let mut line = |label: &str, value: &str| {
-        if !value.is_empty() {
-            page.field(label, value);
-        }
-    };
-    line("Hostname", hostname(node));
-    line("Version", &version(node));
+    page.optional_field("Hostname", hostname(node));
+    page.optional_field("Version", &version(node));
     let labels = spec.annotations.as_ref().map(|annotations| pairs(&annotations.labels));
-    line("Node Labels", &labels.unwrap_or_default());
+    page.optional_field("Node Labels", &labels.unwrap_or_default());
     page.heading("Status:");
-    let mut line = |label: &str, value: &str| {
-        if !value.is_empty() {
-            page.field(format!("  {label}"), value);
-        }
-    };
-    line("State", status.state().as_str_name());
-    line("Message", &status.message);
-    line("Disk", node.description.as_ref().and_then(|it| it.disk_error()).unwrap_or_default());
+    page.field("  State", status.state().as_str_name());
+    page.optional_field("  Message", &status.message);
+    let disk_error = node.description.as_ref().and_then(|it| it.disk_error());
+    page.optional_field("  Disk", disk_error.unwrap_or_default());
     for condition in node.conditions() {
-        line("Condition", &format!("{condition}; {}", condition.kind.remedy()));
+        page.field("  Condition", format!("{condition}; {}", condition.kind.remedy()));
     }
-    line("Availability", spec.availability().as_str_name());
-    line("Address", &status.addr);
+    page.field("  Availability", spec.availability().as_str_name());
+    page.optional_field("  Address", &status.addr);
     if let Some(manager) = &node.manager_status {
         page.heading("Manager status:");
         let leader = if manager.leader { "yes" } else { "no" };
@@ -143,9 +134,7 @@ fn describe(node: &Node, page: &mut Page) {
         let names: Vec<_> = of_kind.map(|plugin| plugin.name.as_str()).collect();
         page.field(format!("  {kind}"), format!("[{}]", names.join(" ")));
     }
-    if !engine.engine_version.is_empty() {
-        page.field("Engine Version", &engine.engine_version);
-    }
+    page.optional_field("Engine Version", &engine.engine_version);
     if !engine.labels.is_empty() {
         page.field("Engine Labels", pairs(&engine.labels));
     }

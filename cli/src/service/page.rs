@@ -31,17 +31,13 @@ pub(super) fn page(service: &Service, replicas: &str, failures: &Page) -> Page {
     if let Some(mode) = mode::shown(service) {
         page.field("Mode", mode);
     }
-    if !replicas.is_empty() {
-        page.field("Replicas", replicas);
-    }
+    page.optional_field("Replicas", replicas);
     page.append(failures);
     page.append(&crate::output::workload::runs(service));
     if let Some(status) = &service.update_status {
         page.append(&update_lines(status));
     }
-    if !service.allocation_error.is_empty() {
-        page.field("Allocation Error", &service.allocation_error);
-    }
+    page.optional_field("Allocation Error", &service.allocation_error);
     page.heading("Template");
     if let Some(container) = task.container() {
         page.heading(" Container");

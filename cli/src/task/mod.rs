@@ -262,9 +262,7 @@ fn page(task: &Task, service: &str, nodes: &NodeNames) -> Page {
     page.field("Slot", task.slot);
     page.field("Service", service);
     page.append(&status_lines(task, nodes));
-    if !node.is_empty() {
-        page.field("Node", node);
-    }
+    page.optional_field("Node", node);
     page.heading("Spec");
     if let Some(container) = task.spec.as_ref().and_then(|task| task.container()) {
         page.append(&container_lines(container, "  "));
@@ -277,29 +275,23 @@ fn status_lines(task: &Task, nodes: &NodeNames) -> Page {
     let status = task.status.clone().unwrap_or_default();
     let mut lines = Page::default();
     lines.heading("Status");
-    let mut line = |label: &str, value: &str| {
-        if !value.is_empty() {
-            lines.field(format!("  {label}"), value);
-        }
-    };
-    line("Desired State", task.desired_state().as_str_name());
-    line("Last State", &last_state_cell(status.state().as_str_name(), is_lost(task, nodes)));
-    line("Timestamp", &status.timestamp.as_ref().map(human::absolute).unwrap_or_default());
-    line("Message", &status.message);
-    line("Error", &status.err);
+    lines.field("  Desired State", task.desired_state().as_str_name());
+    let last_state = last_state_cell(status.state().as_str_name(), is_lost(task, nodes));
+    lines.field("  Last State", last_state);
+    let timestamp = status.timestamp.as_ref().map(human::absolute);
+    lines.optional_field("  Timestamp", &timestamp.unwrap_or_default());
+    lines.optional_field("  Message", &status.message);
+    lines.optional_field("  Error", &status.err);
     if let Some(RuntimeStatus::Container(container)) = &status.runtime_status {
-        line("ContainerID:", &container.container_id);
+        lines.optional_field("  ContainerID:", &container.container_id);
         if container.pid != 0 {
-            line("Pid", &container.pid.to_string());
+            lines.field("  Pid", container.pid);
         }
         if status.state > TaskState::Running as i32 {
-            line("ExitCode", &container.exit_code.to_string());
+            lines.field("  ExitCode", container.exit_code);
         }
     }
-    let ports = ports(task, "0.0.0.0");
-    if !ports.is_empty() {
-        lines.field("Ports", ports);
-    }
+    lines.optional_field("Ports", &ports(task, "0.0.0.0"));
     lines
 }
 

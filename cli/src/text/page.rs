@@ -69,6 +69,13 @@ impl Page {
         self.cells(&[&label.to_string(), &format!(": {value}")]);
     }
 
+    /// Adds `label : value`, unless the value is empty.
+    pub(crate) fn optional_field(&mut self, label: &str, value: &str) {
+        if !value.is_empty() {
+            self.field(label, value);
+        }
+    }
+
     /// Adds a label without a value. Unlike a line, it does not end the column of the labels.
     pub(crate) fn heading(&mut self, label: impl Display) {
         self.cells(&[&label.to_string(), ""]);
