@@ -12,7 +12,7 @@ use rollout::{
 use swarm_client::{Client, Error, pace::poll_pause};
 use tokio::time::{Instant, sleep};
 
-use crate::wait::ServiceBars;
+use crate::wait::Progress;
 
 struct StartingService<'s> {
     step: &'s RolloutStep,
@@ -24,7 +24,7 @@ struct StartingService<'s> {
 pub(super) async fn await_all(
     client: &mut Client,
     steps: &[RolloutStep],
-    bars: &mut ServiceBars,
+    bars: &mut Progress,
     findings: &mut Vec<Finding>,
 ) -> Result<(), Error> {
     let mut starting = Vec::new();

@@ -23,7 +23,7 @@ use tokio::time::sleep;
 use tonic::Code;
 
 use super::{first_starts, local, objects, unhealthy_notes::UnhealthyNotes};
-use crate::{output::Format, service::ApplyOptions, text, wait::ServiceBars};
+use crate::{output::Format, service::ApplyOptions, text, wait::Progress};
 
 /// The first pause between two polls of the leader. It doubles up to `POLL_INTERVAL_MAX`.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
@@ -85,7 +85,7 @@ pub(super) struct RolloutView {
     /// The services whose line is printed.
     shown: BTreeSet<String>,
     waits: ServiceWaits,
-    bars: ServiceBars,
+    bars: Progress,
     /// `None` with `--quiet`.
     unhealthy_notes: Option<UnhealthyNotes>,
     /// Whether the user has yet to be told that the new version serves.
@@ -124,7 +124,7 @@ impl RolloutView {
             steps: Vec::new(),
             shown: BTreeSet::new(),
             waits: ServiceWaits::default(),
-            bars: ServiceBars::new(manner.quiet),
+            bars: Progress::new(manner.quiet),
             unhealthy_notes: (!manner.quiet).then(UnhealthyNotes::default),
             announces_serving: !manner.quiet && manner.format != Format::Json,
             is_local: false,

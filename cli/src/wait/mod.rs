@@ -7,13 +7,11 @@ mod tests;
 use std::time::Duration;
 
 use protocol::remedy;
-use swarm_client::{
-    Client, Error,
-    convergence::{ServiceWaits, Slot},
-};
+use swarm_client::{Client, Error, convergence::Slot};
 use tokio::time::sleep;
 
-use self::progress_bars::{BarRow, Progress};
+use self::progress_bars::BarRow;
+pub(crate) use self::progress_bars::Progress;
 
 /// A wait for one service.
 #[derive(Clone, Copy, Debug)]
@@ -66,39 +64,5 @@ pub(crate) async fn wait(client: &mut Client, wait: Wait<'_>) -> Result<(), Erro
             Err(Error::Failed(format!("no longer waiting for {name}: {error}")))
         }
         outcome => outcome,
-    }
-}
-
-/// One progress bar for each of several services.
-pub(crate) struct ServiceBars(Progress);
-
-impl ServiceBars {
-    pub(crate) fn new(is_quiet: bool) -> Self {
-        Self(Progress::new(is_quiet))
-    }
-
-    /// Erases the bars, so that a line can be printed.
-    pub(crate) fn erase(&mut self) {
-        self.0.erase();
-    }
-
-    /// Ends the output of the wait.
-    pub(crate) fn finish(&mut self, has_succeeded: bool) {
-        self.0.finish(has_succeeded);
-    }
-
-    /// Shows a status without bars. `waited` is the time since the start of its wait.
-    pub(crate) fn draw_status(&mut self, status: &str, waited: Duration) {
-        self.0.show(&[], status, waited);
-    }
-
-    pub(crate) fn draw(&mut self, waits: &ServiceWaits) {
-        let width = waits.progress().map(|(name, ..)| name.len()).max().unwrap_or_default();
-        let rows = waits.progress().map(|(name, count, slot)| BarRow {
-            label: format!("{name:<width$} {count:>7}"),
-            slot,
-        });
-
-        self.0.show(&Vec::from_iter(rows), &waits.status().unwrap_or_default(), waits.elapsed());
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressFinish, ProgressStyle};
 use protocol::wire::TaskState;
-use swarm_client::convergence::Slot;
+use swarm_client::convergence::{ServiceWaits, Slot};
 
 use crate::text::{self, escaped};
 
@@ -29,14 +29,14 @@ pub(super) struct BarRow<'r> {
 }
 
 /// Where the progress of a wait goes.
-pub(super) enum Progress {
+pub(crate) enum Progress {
     Terminal(Bars),
     Log(StatusLog),
     Quiet,
 }
 
 impl Progress {
-    pub(super) fn new(is_quiet: bool) -> Self {
+    pub(crate) fn new(is_quiet: bool) -> Self {
         let area = MultiProgress::new();
 
         if is_quiet {
@@ -57,15 +57,31 @@ impl Progress {
         }
     }
 
+    /// Shows a status without bars. `waited` is the time since the start of its wait.
+    pub(crate) fn draw_status(&mut self, status: &str, waited: Duration) {
+        self.show(&[], status, waited);
+    }
+
+    /// Shows one bar for each of several services.
+    pub(crate) fn draw(&mut self, waits: &ServiceWaits) {
+        let width = waits.progress().map(|(name, ..)| name.len()).max().unwrap_or_default();
+        let rows = waits.progress().map(|(name, count, slot)| BarRow {
+            label: format!("{name:<width$} {count:>7}"),
+            slot,
+        });
+
+        self.show(&Vec::from_iter(rows), &waits.status().unwrap_or_default(), waits.elapsed());
+    }
+
     /// Erases the bars, so that other lines can follow.
-    pub(super) fn erase(&mut self) {
+    pub(crate) fn erase(&mut self) {
         if let Self::Terminal(bars) = self {
             bars.truncate(0);
         }
     }
 
     /// Ends the output of a wait. The last bars stay on the screen.
-    pub(super) fn finish(&mut self, has_succeeded: bool) {
+    pub(crate) fn finish(&mut self, has_succeeded: bool) {
         // A log whose last line says "waiting" would look unfinished.
         if has_succeeded && matches!(self, Self::Log(log) if log.has_printed()) {
             text::report_line("finished waiting");
@@ -75,7 +91,7 @@ impl Progress {
 }
 
 /// The lines on a terminal that each frame overwrites.
-pub(super) struct Bars {
+pub(crate) struct Bars {
     area: MultiProgress,
     lines: Vec<ProgressBar>,
 }
@@ -145,7 +161,7 @@ pub(super) fn footer(others: &[BarRow<'_>], status: &str) -> String {
 
 /// The status lines of a wait without a terminal.
 #[derive(Default)]
-pub(super) struct StatusLog {
+pub(crate) struct StatusLog {
     /// When the last line was printed, since the start of the wait.
     printed_at: Option<Duration>,
 }
