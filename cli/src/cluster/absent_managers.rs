@@ -8,7 +8,7 @@ use std::time::Duration;
 use protocol::{
     finding::FindingCode,
     remedy,
-    wire::{ListNodesRequest, Node, raft_member_status::Reachability},
+    wire::{Node, raft_member_status::Reachability},
 };
 use swarm_client::{Client, object::node::name};
 use tokio::time::timeout;
@@ -23,12 +23,12 @@ pub(super) async fn warn(client: &mut Client, own_id: &str) {
     let list = async |client: &mut Client| {
         // The connection dates from before the node had a cluster.
         client.reopen().await?;
-        Ok(client.control.list_nodes(ListNodesRequest::default()).await?)
+        client.all_nodes().await
     };
 
     match timeout(LISTING_TIMEOUT, client.until_answered(list)).await {
-        Ok(Ok(answer)) => text::findings::print_all(
-            &FindingCode::QuorumAtRisk.for_each_of(&warnings(&answer.into_inner().nodes, own_id)),
+        Ok(Ok(nodes)) => text::findings::print_all(
+            &FindingCode::QuorumAtRisk.for_each_of(&warnings(&nodes, own_id)),
         ),
         Ok(Err(_)) | Err(_) => {
             let message = "cannot tell whether all managers answer: check `swarmctl node ls`";

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use protocol::wire::ListNodesRequest;
 use swarm_client::Client;
 
 use crate::servers::formation::is_meant_to_manage;
@@ -20,8 +19,8 @@ pub(super) struct Managers(BTreeSet<String>);
 impl Managers {
     /// Returns `None` after an error: a missing warning is no reason to refuse a change.
     pub(super) async fn read(client: &mut Client) -> Option<Self> {
-        let listed = client.control.list_nodes(ListNodesRequest::default()).await.ok()?;
-        let managers = listed.into_inner().nodes.into_iter().filter(is_meant_to_manage);
+        let nodes = client.all_nodes().await.ok()?;
+        let managers = nodes.into_iter().filter(is_meant_to_manage);
 
         Some(Self(managers.map(|node| node.id).collect()))
     }

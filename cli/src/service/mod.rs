@@ -20,8 +20,8 @@ use std::collections::BTreeMap;
 
 use clap::Subcommand;
 use protocol::wire::{
-    ListNodesRequest, ListServiceStatusesRequest, ListServicesRequest, RemoveServiceRequest,
-    Service, Task, list_service_statuses_response::ServiceStatus, list_tasks_request,
+    ListServiceStatusesRequest, ListServicesRequest, RemoveServiceRequest, Service, Task,
+    list_service_statuses_response::ServiceStatus, list_tasks_request,
 };
 use serde_json::json;
 use swarm_client::{
@@ -332,7 +332,7 @@ async fn statuses(
     }
 
     // SwarmKit does not say which tasks are lost.
-    let nodes = client.control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes;
+    let nodes = client.all_nodes().await?;
     let running = statuses.iter().map(|status| (status.service_id.clone(), status.running_tasks));
     let mut running = running.collect();
     for node in nodes.into_iter().filter(is_down) {

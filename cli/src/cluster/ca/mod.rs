@@ -8,7 +8,7 @@ use clap::Args;
 use prost::bytes::Bytes;
 use protocol::{
     finding::FindingCode,
-    wire::{CaConfig, ExternalCa, ListNodesRequest, RootCa, UpdateClusterRequest},
+    wire::{CaConfig, ExternalCa, RootCa, UpdateClusterRequest},
 };
 use swarm_client::{
     Client, Error,
@@ -127,7 +127,7 @@ async fn update(
 
 async fn progress(client: &mut Client) -> Result<RotationProgress, Error> {
     let root = rotated(client, None).await?.root_ca.unwrap_or_default();
-    let nodes = client.control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes;
+    let nodes = client.all_nodes().await?;
     Ok(RotationProgress::new(root, &nodes))
 }
 
