@@ -29,6 +29,15 @@ pub(super) fn is_same_content(one: &StackContent, other: &StackContent) -> bool 
     comparable(one) == comparable(other)
 }
 
+/// Whether `stored` has the facts of pins and mounts that the leader has planned for the same specs in `planned`. These can
+/// change alone, as when a source gets another key. Rollouts and rollbacks write them as the content has them.
+pub(super) fn has_planned_places(stored: &StackContent, planned: &StackContent) -> bool {
+    content::specs(stored).zip(content::specs(planned)).all(|(stored, planned)| {
+        let stored_places = stored.places().cloned().unwrap_or_default();
+        planned.places().is_none_or(|places| *places == stored_places)
+    })
+}
+
 /// Whether the specs of two contents differ at most in their counters of forced updates. Their order and dependencies
 /// do not count, because a deployment of some services changes these for the others.
 pub(super) fn is_same_release(one: &StackContent, other: &StackContent) -> bool {

@@ -1,7 +1,7 @@
 //! Only the leader's plan decides on the record of a project, and on the facts of its pins and mounts.
 
 use actors_state::store;
-use protocol::swarm::ServicePlaces;
+use protocol::swarm::{RevisionKind, ServicePlaces};
 
 use super::*;
 
@@ -83,4 +83,21 @@ fn repetition_after_a_lost_answer_succeeds_whatever_the_plan_says_by_then() {
     rig.submit_project(request, PreparedDeployment::default(), &admin()).unwrap();
 
     assert_eq!(rig.view.project(STACK).unwrap().homes["a_web"], "n1");
+}
+
+#[test]
+fn rerun_stores_places_that_have_changed_alone() {
+    let mut rig = StackRig::new();
+    let request = pinned_request(&mut rig, "n1");
+    rig.submit_project(request.clone(), prepared_as(&request, with_home("n1")), &admin()).unwrap();
+
+    // The files now have the constraint that was the generated pin.
+    let mut request = pinned_request(&mut rig, "n1");
+    request.services[0].spec.as_mut().unwrap().set_places(ServicePlaces::default());
+    rig.submit_project(request.clone(), prepared_as(&request, with_home("n1")), &admin()).unwrap();
+
+    let stack: Stack = rig.view.state(STACK).unwrap();
+    let stored = content::load(&rig.view, STACK, &stack.revisions[0]).unwrap();
+    assert_eq!(stack.revisions[0].kind(), RevisionKind::Rerun);
+    assert_eq!(stored.services[0].spec.as_ref().unwrap().pinned_node(), None);
 }

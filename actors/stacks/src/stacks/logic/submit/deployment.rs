@@ -132,8 +132,11 @@ impl Submission {
             self.adopt(running, random)?;
         }
 
+        let can_share = |stored: &StackContent| {
+            reruns::is_same_content(stored, content) && reruns::has_planned_places(stored, content)
+        };
         let content_id = match newest.zip(newest_content.as_ref()) {
-            Some((newest, stored)) if reruns::is_same_content(stored, content) => {
+            Some((newest, stored)) if can_share(stored) => {
                 self.revision.set_kind(RevisionKind::Rerun);
                 revisions::share_content(newest, &mut self.revision);
                 return Ok(());
