@@ -101,3 +101,17 @@ fn rerun_stores_places_that_have_changed_alone() {
     assert_eq!(stack.revisions[0].kind(), RevisionKind::Rerun);
     assert_eq!(stored.services[0].spec.as_ref().unwrap().pinned_node(), None);
 }
+
+#[test]
+fn stored_request_succeeds_although_a_new_plan_refuses_it() {
+    let mut rig = StackRig::new();
+    let mut request = pinned_request(&mut rig, "n1");
+    rig.submit_project(request.clone(), prepared_as(&request, with_home("n1")), &admin()).unwrap();
+    let before = rig.view.state::<Stack>(STACK);
+
+    // No plan accepts a service without a spec.
+    request.services.push(StackService::default());
+    rig.submit_project(request, PreparedDeployment::default(), &admin()).unwrap();
+
+    assert_eq!(rig.view.state::<Stack>(STACK), before);
+}

@@ -87,9 +87,14 @@ impl Submission {
         let stack = stored_or_empty(view, &request.name);
         let ticket = request.ticket.clone().unwrap_or_default();
 
-        // The request is repeated after a lost answer. It has changed the record itself, and `commit` will ignore it.
+        // The request is repeated after a lost answer, and `commit` will ignore it. It has changed the record itself, so a
+        // new plan may refuse it. That plan only supplies the warnings that the client has missed.
         if is_stored(&stack, &ticket) {
-            return Self::deployment(view, request, author, client, now, random);
+            let mut repeated = Self::new(view, &stack, Some(ticket), author.clone(), now)?;
+            if let Ok(planned) = Self::deployment(view, request, author, client, now, random) {
+                repeated.plan.findings = planned.plan.findings;
+            }
+            return Ok(repeated);
         }
 
         check_not_overtaken(view, &stack, &ticket)?;
