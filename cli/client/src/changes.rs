@@ -34,13 +34,7 @@ impl Client {
 
     /// Stores a change, which the leader then carries out. The call can be repeated after a lost answer.
     pub async fn submit_change(&self, change: Change) -> Result<ChangeAnswer, Status> {
-        for _ in 1..SUBMISSIONS_MAX {
-            match self.submit_once(change.clone()).await {
-                Err(status) if ErrorCode::of(&status) == Some(ErrorCode::OutOfSequence) => {}
-                outcome => return outcome,
-            }
-        }
-        self.submit_once(change).await
+        repeat_after_conflicts(|| self.submit_once(change.clone())).await
     }
 
     async fn submit_once(&self, change: Change) -> Result<ChangeAnswer, Status> {
@@ -53,6 +47,24 @@ impl Client {
     fn changes_client(&self) -> ChangesClient<Channel> {
         ChangesClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
+}
+
+/// Submits a change until no other write comes between its plan and its commit.
+async fn repeat_after_conflicts<F>(mut submit: impl FnMut() -> F) -> Result<ChangeAnswer, Status>
+where
+    F: Future<Output = Result<ChangeAnswer, Status>>,
+{
+    for _ in 0..SUBMISSIONS_MAX {
+        match submit().await {
+            Err(status) if ErrorCode::of(&status) == Some(ErrorCode::OutOfSequence) => {}
+            outcome => return outcome,
+        }
+    }
+
+    Err(Status::failed_precondition(
+        "nothing was changed, because other deployments or moves keep changing the project: wait for them, and \
+         try again",
+    ))
 }
 
 /// Names the way out if a manager lacks these calls. A manager of release 0.6 does not pass them on to a newer leader.
@@ -111,7 +123,33 @@ fn split_finished(mut first: DeployStackRequest) -> Vec<DeployStackRequest> {
 
 #[cfg(test)]
 mod tests {
+    use std::future::ready;
+
+    use futures_util::FutureExt;
+
     use super::*;
+
+    fn outcome_after(conflicts: u32) -> Result<ChangeAnswer, Status> {
+        let mut submissions = 0;
+        let submit = || {
+            submissions += 1;
+            let conflict = ErrorCode::OutOfSequence.add_to(Status::unknown("out of sequence"));
+            ready(if submissions > conflicts { Ok(ChangeAnswer::default()) } else { Err(conflict) })
+        };
+        repeat_after_conflicts(submit).now_or_never().unwrap()
+    }
+
+    #[test]
+    fn change_is_submitted_again_after_a_conflict() {
+        outcome_after(SUBMISSIONS_MAX - 1).unwrap();
+    }
+
+    #[test]
+    fn lasting_conflict_is_explained() {
+        let status = outcome_after(SUBMISSIONS_MAX).unwrap_err();
+
+        assert!(status.message().starts_with("nothing was changed"), "{status:?}");
+    }
 
     #[test]
     fn manager_without_the_call_is_to_be_upgraded() {
