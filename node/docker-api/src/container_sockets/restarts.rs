@@ -1,18 +1,22 @@
 //! The containers that have a dead socket, until they are restarted. Each has an empty file with its ID as the name, so
 //! that the next daemon finishes what this one leaves. The files need no sync, because a reboot ends the containers.
 
-use std::{fs, io, path::PathBuf};
+use std::{fs, io, path::PathBuf, time::Duration};
 
 use futures_util::future::join_all;
 use http::Method;
 use protocol::docker_api::SocketRole;
+use tokio::time::timeout;
 
 use crate::{
     engine::EngineProxy,
-    error::Result,
+    error::{Error, Result},
     json::{items, text},
     node::Config,
 };
+
+/// How long a restart may take. Its socket is not checked meanwhile, but a container can have a long time to stop.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The restarts that are due for the socket of one role.
 pub(super) struct DueRestarts {
@@ -53,7 +57,10 @@ impl DueRestarts {
 
     async fn restart(&self, engine: &EngineProxy, api_version: u32, container: &str) {
         let target = format!("/containers/{container}/restart");
-        match engine.ask(api_version, Method::POST, &target, None).await {
+        let request = Box::pin(engine.ask(api_version, Method::POST, &target, None));
+        let answer = timeout(RESTART_TIMEOUT, request).await;
+
+        match answer.unwrap_or_else(|_| Err(Error::unavailable("no answer from the engine"))) {
             Ok(_) => {
                 self.remove(container);
                 tracing::info!(container, "container restarted with a new Docker API socket");

@@ -1,6 +1,6 @@
 //! The decisions about shared sockets, and the actor that opens them.
 
-use std::path::Path;
+use std::{future::pending, path::Path};
 
 use actors_runtime::supervision::{AGENT, ActorRegistry};
 use http::StatusCode;
@@ -11,7 +11,7 @@ use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::UnixListener,
     task::LocalSet,
-    time::timeout,
+    time::{pause, resume, timeout},
 };
 
 use super::{logic::*, *};
@@ -89,6 +89,9 @@ async fn second_request_for_a_socket_waits_until_the_first_has_failed() {
     LocalSet::new().run_until(test).await;
 }
 
+/// The status with which [`serve_engine`] hangs. It pauses the clock, so that the test need not wait.
+const NO_ANSWER: u16 = 0;
+
 /// An engine on which only the container `a` runs. It answers restarts with `status`, and records their request lines.
 async fn serve_engine(listener: &UnixListener, status: u16, restarts: &mut Vec<String>) {
     loop {
@@ -102,6 +105,11 @@ async fn serve_engine(listener: &UnixListener, status: u16, restarts: &mut Vec<S
         }
 
         let status = if is_restart { status } else { 200 };
+        if status == NO_ANSWER {
+            pause();
+            pending::<()>().await;
+        }
+
         let body = json!([{ "Id": "a" }]).to_string();
         let length = body.len();
         let answer = format!(
@@ -150,4 +158,17 @@ async fn container_that_has_stopped_meanwhile_is_not_restarted() {
     DueRestarts::of(&config, SocketRole::Full).add("stopped").unwrap();
 
     assert!(restarts_of_new_daemon(&config, &engine, 200).await.is_empty());
+}
+
+#[tokio::test]
+async fn restart_that_hangs_is_given_up_and_repeated() {
+    let folder = TempDir::new().unwrap();
+    let engine = UnixListener::bind(folder.path().join("engine")).unwrap();
+    let config = idle_config(folder.path());
+    DueRestarts::of(&config, SocketRole::Full).add("a").unwrap();
+
+    assert_eq!(restarts_of_new_daemon(&config, &engine, NO_ANSWER).await.len(), 1);
+
+    resume();
+    assert_eq!(restarts_of_new_daemon(&config, &engine, 200).await.len(), 1);
 }
