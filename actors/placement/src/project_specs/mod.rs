@@ -8,6 +8,8 @@ mod restore;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
+
 use actors_state::store::View;
 use protocol::{objects::Service, wire::ServiceSpec};
 
@@ -20,7 +22,15 @@ pub use crate::recorded_service::places_of;
 
 /// Returns a service in which all specs have their facts, or `None` if they have them already.
 pub fn with_facts(view: &View, service: &Service) -> Option<Service> {
-    let recorded = RecordedService::of(view, service);
+    // The migration asks at every change of a service, so one that lacks nothing is not copied.
+    let specs = || earlier_specs(service).chain([&*service.spec]);
+    let needs_lifting = specs().any(|spec| matches!(spec.facts(), Cow::Owned(_)));
+    let lacks_places = specs().any(|spec| spec.places().is_none());
+    let recorded = if lacks_places { RecordedService::of(view, service) } else { None };
+    if !needs_lifting && recorded.is_none() {
+        return None;
+    }
+
     let mut lifted = service.clone();
     let mut has_changed = false;
 
