@@ -12,7 +12,10 @@ use rollout::{
     health::{ObstacleKind, TaskCondition},
 };
 
-use crate::lost::{condition, is_lost};
+use crate::{
+    bindings::{VolumeUser, pinned::pinned_service, record},
+    lost::{condition, is_lost},
+};
 
 /// Returns the groups that may stop serving if the tasks stop that `stops` selects.
 pub fn outages_of_stop(view: &View, stops: impl Fn(&Task) -> bool) -> Vec<GroupOutage> {
@@ -36,13 +39,31 @@ fn member<'v>(view: &View, service: &'v Service, stops: &dyn Fn(&Task) -> bool) 
 
     let state = MemberState::of(stopping.iter().chain(&staying), 1);
     // A start that the operation would interrupt anyway is not worth a wait.
-    let mut spared = view.tasks_of_service(&service.id).filter(|task| !stops(task));
+    let spared = || view.tasks_of_service(&service.id).filter(|task| !stops(task));
     Member {
         name: service.name(),
         state,
         stops: MemberState::of(&staying, 1) != state,
-        is_starting: spared.any(|task| is_starting(view, task)),
+        is_starting: spared().any(|task| is_starting(view, task)),
+        is_held: state == MemberState::Unready && spared().any(|task| is_held(view, task)),
     }
+}
+
+/// Whether a task is to run, but a transfer holds one of its volumes or paths.
+fn is_held(view: &View, task: &Task) -> bool {
+    if task.desired_state > TaskState::RUNNING {
+        return false;
+    }
+
+    let has_hold = |name: &str| !record(view, name).hold_id.is_empty();
+    let user = VolumeUser::of(view, task);
+    let pinned = view.service(&task.service_id).and_then(|service| pinned_service(view, service));
+
+    let has_held_volume =
+        user.is_some_and(|user| user.volumes.iter().any(|volume| has_hold(&volume.name)));
+    let has_held_path =
+        pinned.is_some_and(|pinned| pinned.paths.iter().any(|path| has_hold(&path.name())));
+    has_held_volume || has_held_path
 }
 
 /// Whether a task is on its way to serving. One that waits for a node or for its restart delay is not.

@@ -33,7 +33,9 @@ pub(super) fn outage_warnings(view: &View, volumes: &VolumeGroup, operation: &st
 
     for outage in outages_of_hold(view, volumes) {
         let mut warning = outage.describe(operation);
-        if outage.awaited.is_some() {
+        if outage.awaits_transfer {
+            warning += &format!("; the {operation} first waits for the end of another transfer");
+        } else if outage.awaited.is_some() {
             let limit = if outage.awaits_start { "ten minutes" } else { "a minute" };
             warning += &format!("; the {operation} first waits up to {limit} for that member");
         }
@@ -46,8 +48,15 @@ pub(super) fn outage_warnings(view: &View, volumes: &VolumeGroup, operation: &st
 pub(super) fn awaits_other_member(view: &View, volumes: &VolumeGroup, waited: Duration) -> bool {
     outages_of_hold(view, volumes).iter().any(|outage| {
         let limit = if outage.awaits_start { STARTING_MEMBER_TIMEOUT } else { DOWN_MEMBER_TIMEOUT };
-        outage.awaited.is_some() && waited < limit
+        let has_time_left = outage.awaited.is_some() && waited < limit;
+
+        // The wait for another transfer needs no limit, because a hold ends when its transfer stalls.
+        outage.awaits_transfer || has_time_left
     })
+}
+
+fn awaits_other_transfer(view: &View, volumes: &VolumeGroup) -> bool {
+    outages_of_hold(view, volumes).iter().any(|outage| outage.awaits_transfer)
 }
 
 /// Returns numbers that change when one of the volumes is moved, or gets other content.
@@ -64,10 +73,15 @@ impl VolumeCalls {
         lease: &HoldLease,
         hold: impl FnOnce(&mut Transaction) -> Result<(), Error> + Clone + Send + 'static,
     ) -> Result<(), Error> {
-        let began = Instant::now();
+        let mut began = Instant::now();
         let checked_fills = fill_indexes(&self.store.view(), volumes);
 
         loop {
+            // A member that another transfer holds gets its whole time to start afterwards.
+            if awaits_other_transfer(&self.store.view(), volumes) {
+                began = Instant::now();
+            }
+
             let waited = began.elapsed();
             let volumes = volumes.clone();
             let checked_fills = checked_fills.clone();

@@ -13,7 +13,7 @@ fn warning(stopped: &[(&str, MemberState)], others: &[(&str, MemberState)]) -> O
     let mut members = Vec::new();
     for (listed, stops) in [(stopped, true), (others, false)] {
         for &(name, state) in listed {
-            members.push(Member { name, state, stops, is_starting: false });
+            members.push(Member { name, state, stops, is_starting: false, is_held: false });
         }
     }
 

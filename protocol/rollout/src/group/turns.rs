@@ -58,6 +58,8 @@ pub struct Member<'n> {
     pub stops: bool,
     /// Whether it has a task that is on its way to serving, and that the operation does not stop.
     pub is_starting: bool,
+    /// Whether a transfer of its data keeps it from starting.
+    pub is_held: bool,
 }
 
 impl Member<'_> {
@@ -76,6 +78,8 @@ pub struct GroupOutage {
     pub awaited: Option<String>,
     /// Whether one of those members is starting, so that a wait is likely to prevent the outage.
     pub awaits_start: bool,
+    /// Whether one of those members starts again when the transfer of its data ends.
+    pub awaits_transfer: bool,
 }
 
 /// Returns the outages that an operation would cause now. Each entry of `groups` has a name and all members.
@@ -104,6 +108,7 @@ impl GroupOutage {
             stopped: stopped.iter().map(|member| member.name.to_owned()).collect(),
             awaited: in_the_way.first().map(|fellow| fellow.name.to_owned()),
             awaits_start: in_the_way.iter().any(|fellow| fellow.is_starting),
+            awaits_transfer: in_the_way.iter().any(|fellow| fellow.is_held),
         })
     }
 

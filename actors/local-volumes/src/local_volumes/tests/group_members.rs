@@ -8,10 +8,13 @@ use crate::local_volumes::{
     logic::group::VolumeGroup,
 };
 
+/// The volume that the service `peer` mounts.
+const PEER_DATA: &str = "peer-data";
+
 /// Returns a cluster in which `db` runs on `a`, and the task of `peer` on `b` has these states.
 fn cluster_with_peer(desired: TaskState, observed: TaskState) -> Transaction {
     let mut tx = cluster_bound_to("a");
-    add_service(&mut tx, "peer", &[]);
+    add_service(&mut tx, "peer", &[PEER_DATA]);
     for name in ["db", "peer"] {
         let mut member = Service::clone(tx.service_named(name).unwrap());
         Arc::make_mut(&mut member.spec).edit_facts(|facts| facts.group = "etcd".into());
@@ -20,6 +23,7 @@ fn cluster_with_peer(desired: TaskState, observed: TaskState) -> Transaction {
 
     let mut of_peer = running_task(&tx, "b");
     of_peer.service_id = "peer".into();
+    of_peer.spec = tx.service_named("peer").unwrap().spec.task.clone().unwrap().into();
     of_peer.desired_state = desired;
     of_peer.status.state = observed;
 
@@ -59,4 +63,17 @@ fn transfer_waits_only_a_minute_for_a_member_that_is_down() {
 #[test]
 fn transfer_waits_for_a_member_that_another_transfer_has_just_told_to_stop() {
     assert!(waits_after(&cluster_with_peer(TaskState::SHUTDOWN, TaskState::RUNNING), 0));
+}
+
+#[test]
+fn transfer_waits_as_long_as_another_transfer_holds_the_other_member() {
+    let mut tx = cluster_with_peer(TaskState::RUNNING, TaskState::PENDING);
+    assert!(!waits_after(&tx, 3600));
+
+    let held = VolumeRecord { hold_id: "other".into(), ..Default::default() };
+    tx.put_state(PEER_DATA, &held).unwrap();
+    assert!(waits_after(&tx, 3600));
+
+    let warnings = outage_warnings(&tx, &VolumeGroup::single(&tx, DATA, "a"), "backup");
+    assert!(warnings[0].ends_with("the end of another transfer"), "{warnings:?}");
 }
