@@ -4,10 +4,10 @@ use clap::{Args, builder::NonEmptyStringValueParser};
 use compose::Stack;
 use protocol::{
     finding::{Finding, FindingCode},
-    swarm::DeployStackRequest,
-    wire::container_spec::PullOptions,
+    swarm::{DeployStackRequest, GetStackResponse},
+    wire::{Service, container_spec::PullOptions},
 };
-use swarm_client::{self, Error, spec_warnings};
+use swarm_client::{self, Client, Error, spec_warnings};
 
 use super::{
     aftermath, command_runner,
@@ -16,7 +16,7 @@ use super::{
     images::ImageResolution,
     objects,
     options::DeployOptions,
-    project::{self},
+    project::{self, PulledServices},
     report::Report,
 };
 use crate::{connection::Connection, remnants::EarlierTasks, text, value};
@@ -85,9 +85,7 @@ async fn attempt(
     }
 
     let client = &mut connection.open().await?;
-    let stored = command_runner::await_removal(client, &stack.name).await?;
-    objects::check_leader_release(&stored)?;
-    client.check_reads_values().await?;
+    let stored = await_ready_leader(client, &stack.name).await?;
     let running = objects::services(client, &stack.name).await?;
 
     // `up` and `stack deploy` read the same files differently. If the running stack is from the other command and
@@ -98,26 +96,11 @@ async fn attempt(
         flags.manner.dry_run = true;
     }
 
-    let is_compose = stack.project_folder.is_some();
-    let mut pulled = project::PulledServices::default();
-    if is_compose && flags.image_resolution() != ImageResolution::Never {
-        pulled = project::PulledServices::load_if_any(client, &stack.name).await?;
-        stack.pulled_always.extend(pulled.names.iter().cloned());
-    }
-
+    let pulled = add_pulled_services(client, &mut stack, flags).await?;
     let preparation = project::prepare(client, &mut stack, &running, &stored, flags, findings);
     let mut prepared = preparation.await?;
-
-    let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
-    for warning in spec_warnings::of_stack(client, &specs).await {
-        findings.push(FindingCode::Spec.general(warning));
-    }
-
-    let has_waited = flags.manner.wait_unless_detached().is_some();
-    let mut earlier_tasks = EarlierTasks::default();
-    if is_compose && (has_waited || flags.awaits_first_starts) {
-        earlier_tasks = EarlierTasks::new(&objects::tasks(client, &running).await?);
-    }
+    findings.extend(warnings_about_specs(client, &stack).await);
+    let earlier_tasks = tasks_to_await(client, &stack, &running, flags).await?;
 
     let began = stored.ticket.as_ref().map(|ticket| ticket.unix_nanos);
     let request = DeployStackRequest {
@@ -132,6 +115,7 @@ async fn attempt(
         return outcome.and(reading_check);
     }
 
+    let has_waited = flags.manner.wait_unless_detached().is_some();
     let ended = aftermath::EndedDeployment {
         stack: &stack,
         before: &running,
@@ -147,12 +131,62 @@ async fn attempt(
         prepared.sent_folders.confirm(client, &mut report.findings).await?;
     }
 
-    let names = specs.iter().map(|spec| spec.name().to_owned()).collect();
+    conclude(client, &stack, pulled).await
+}
 
+/// Returns the stored stack, once no removal of it is in progress. Fails if the leader cannot serve this client.
+async fn await_ready_leader(client: &mut Client, stack: &str) -> Result<GetStackResponse, Error> {
+    let stored = command_runner::await_removal(client, stack).await?;
+
+    objects::check_leader_release(&stored)?;
+    client.check_reads_values().await?;
+    Ok(stored)
+}
+
+/// Has a project look up the images that `pull` has fetched since its last deployment. Returns the record of `pull`.
+async fn add_pulled_services(
+    client: &mut Client,
+    stack: &mut Stack,
+    flags: &DeployOptions,
+) -> Result<PulledServices, Error> {
+    if stack.project_folder.is_none() || flags.image_resolution() == ImageResolution::Never {
+        return Ok(PulledServices::default());
+    }
+
+    let pulled = PulledServices::load_if_any(client, &stack.name).await?;
+    stack.pulled_always.extend(pulled.names.iter().cloned());
+    Ok(pulled)
+}
+
+async fn warnings_about_specs(client: &mut Client, stack: &Stack) -> Vec<Finding> {
+    let specs = Vec::from_iter(stack.services.iter().map(|service| &service.spec));
+    let warnings = spec_warnings::of_stack(client, &specs).await;
+
+    warnings.into_iter().map(|warning| FindingCode::Spec.general(warning)).collect()
+}
+
+/// Returns the present tasks of a project, if the command will wait for the removal of those that it replaces.
+async fn tasks_to_await(
+    client: &mut Client,
+    stack: &Stack,
+    running: &[Service],
+    flags: &DeployOptions,
+) -> Result<EarlierTasks, Error> {
+    let waits = flags.manner.wait_unless_detached().is_some() || flags.awaits_first_starts;
+    if stack.project_folder.is_none() || !waits {
+        return Ok(EarlierTasks::default());
+    }
+
+    Ok(EarlierTasks::new(&objects::tasks(client, running).await?))
+}
+
+/// Takes the deployed services out of the record of `pull`, and checks the routes of a project that has its own certificates.
+async fn conclude(client: &mut Client, stack: &Stack, pulled: PulledServices) -> Result<(), Error> {
+    let names = stack.services.iter().map(|service| service.spec.name().to_owned()).collect();
     pulled.forget(&names)?;
 
-    let mut routes = specs.iter().flat_map(|spec| &spec.http);
-    if is_compose && routes.any(|route| route.secret().is_some()) {
+    let mut routes = stack.services.iter().flat_map(|service| &service.spec.http);
+    if stack.project_folder.is_some() && routes.any(|route| route.secret().is_some()) {
         project::check_served(client, &names).await?;
     }
     Ok(())

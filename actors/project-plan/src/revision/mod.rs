@@ -20,9 +20,10 @@ use protocol::{
     finding::Finding,
     harm,
     swarm::{
-        DataFacts, DeployStackRequest, MountedFiles, ReplaceCause, RolloutChores, RolloutOptions,
-        RolloutStep, StackService, rollout_options::Wait,
+        DataFacts, DeployStackRequest, MountedFiles, ProjectFacts, ReplaceCause, RolloutChores,
+        RolloutOptions, RolloutStep, StackService, rollout_options::Wait,
     },
+    wire::ServiceSpec,
 };
 use rollout::{
     plan::{
@@ -69,13 +70,12 @@ impl Plan {
     ) -> Result<Self, String> {
         let facts = request.facts.clone().unwrap_or_default();
 
-        let mut findings = writers::check(&request, cluster)?;
-        claims::check(&request, cluster)?;
-        findings.extend(database_ports::newly_opened(&request, cluster));
+        let mut findings = check_request(&request, cluster)?;
         let route_holders = takeover::plan(&request, cluster, &mut findings)?;
         let mut chores = chores::plan(&request, cluster, &mut findings)?;
         findings.extend(writers::keep_single_writers(&mut request.services, cluster));
 
+        // The specs are final once the replacements are planned. The later steps only read them.
         let mounted_files = mounted_files::updated_record(&facts, cluster, &mut findings);
         let mut causes = replacements::plan(
             &mut request.services,
@@ -87,22 +87,11 @@ impl Plan {
 
         let wanted = Vec::from_iter(wanted_specs(&request));
         findings.extend(hooks::stop_writers(&wanted, cluster, &mut chores, &mut causes));
-        findings.extend(group_suggestions::find(&wanted, &facts));
-        findings.extend(groups::shared_nodes(&wanted, |name| cluster.tasks_of(name)));
-        findings.extend(unset_variables::emptied_values(&wanted, &facts.unset_variables, cluster));
+        findings.extend(advice(&wanted, &facts, cluster));
 
         let data_facts = facts.data.unwrap_or_default();
         findings.extend(harms_of_specs(&wanted, &data_facts, cluster));
-
-        let mut staying = request.inactive_services.clone();
-        if !request.prune {
-            staying.extend(data::services_of_other_files(
-                &data_facts,
-                &cluster.running,
-                &cluster.data.record,
-            ));
-        }
-
+        let staying = staying_services(&request, &data_facts, cluster);
         let data = data::plan_data(&wanted, &staying, &data_facts, &cluster.running, &cluster.data);
 
         let pruning = Pruning::of_request(&request);
@@ -203,4 +192,47 @@ impl Plan {
         }
         steps
     }
+}
+
+/// Fails if the specs cannot be deployed as the client has sent them. Otherwise returns the warnings about them.
+fn check_request(
+    request: &DeployStackRequest,
+    cluster: &ClusterFacts<'_>,
+) -> Result<Vec<Finding>, String> {
+    let mut findings = writers::check(request, cluster)?;
+    claims::check(request, cluster)?;
+
+    findings.extend(database_ports::newly_opened(request, cluster));
+    Ok(findings)
+}
+
+/// Returns the findings about groups and about variables that have lost their values.
+fn advice(
+    wanted: &[&ServiceSpec],
+    facts: &ProjectFacts,
+    cluster: &ClusterFacts<'_>,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+
+    findings.extend(group_suggestions::find(wanted, facts));
+    findings.extend(groups::shared_nodes(wanted, |name| cluster.tasks_of(name)));
+    findings.extend(unset_variables::emptied_values(wanted, &facts.unset_variables, cluster));
+    findings
+}
+
+/// Returns the services that keep their data although the request has no spec for them.
+fn staying_services(
+    request: &DeployStackRequest,
+    facts: &DataFacts,
+    cluster: &ClusterFacts<'_>,
+) -> Vec<String> {
+    let mut staying = request.inactive_services.clone();
+    if !request.prune {
+        staying.extend(data::services_of_other_files(
+            facts,
+            &cluster.running,
+            &cluster.data.record,
+        ));
+    }
+    staying
 }

@@ -6,7 +6,7 @@
 use actors_state::store::{CHANGES_PER_TRANSACTION, TRANSACTION_BYTES_MAX, Transaction, View};
 use prost::Message;
 use prost_types::Timestamp;
-use protocol::swarm::{ReplaceCause, RolloutStep, Stack};
+use protocol::swarm::{ReplaceCause, RolloutStep, Stack, StackRevision};
 use rand::RngCore;
 use rollout::planner::{Operation, Planner, is_change, revives};
 
@@ -18,7 +18,7 @@ use super::{
     service_write::{ServiceWrite, check_networks},
     takeover::are_all_written,
 };
-use crate::control::logic::service::{self};
+use crate::control::{Error, logic::service};
 
 /// The largest estimated size of a transaction. It leaves room for what the estimate misses.
 const BYTES_MAX: usize = TRANSACTION_BYTES_MAX / 4 * 3;
@@ -52,7 +52,7 @@ pub(super) fn advance(
     // The rights borrow a copy of the view, because the loop changes the transaction.
     let before = View::clone(tx);
     let rights = AuthorRights::new(&before, &revision.author.clone().unwrap_or_default());
-    let mut bytes = stack.encoded_len();
+    let mut batch = Batch { planner, revision, rights, now, bytes: stack.encoded_len() };
 
     for &operation in due {
         let step = stack.steps[operation.position()].clone();
@@ -63,31 +63,9 @@ pub(super) fn advance(
         }
 
         let failed = |error| RolloutEnd::Failed(format!("service {}: {error}", step.name));
-        if is_change(&step) {
-            rights.check(planner, &step).map_err(failed)?;
-        }
-
-        let is_apply = matches!(operation, Operation::Apply(_));
-        if is_apply && !step.successor.is_empty() {
-            hand_over(tx, stack, planner, &rights, &step, now).map_err(failed)?;
-        } else if let Some(write) = ServiceWrite::needed(tx, stack, planner, operation) {
-            let write_bytes = write.estimated_bytes(tx, &step);
-            if !has_room(tx, bytes + write_bytes) {
-                break;
-            }
-            bytes += write_bytes;
-
-            if let ServiceWrite::Put(valid) = &write {
-                check_networks(tx, valid.spec()).map_err(failed)?;
-            }
-            write.apply(tx, &step, &revision, now, random).map_err(failed)?;
-        }
-
-        if is_apply {
-            let revival = revive(tx, &step, &revision, now, random).map_err(failed)?;
-            if revival == Revival::Unfinished {
-                break;
-            }
+        let progress = batch.perform(tx, stack, &step, operation, random).map_err(failed)?;
+        if progress == Progress::NeedsNextTransaction {
+            break;
         }
 
         record_progress(tx, &mut stack.steps[operation.position()], operation);
@@ -97,7 +75,68 @@ pub(super) fn advance(
     }
 
     stack.revisions[0].is_written = are_all_written(&stack.steps);
-    Ok(if has_room(tx, bytes) { RoomForStack::Enough } else { RoomForStack::TooLittle })
+    Ok(if has_room(tx, batch.bytes) { RoomForStack::Enough } else { RoomForStack::TooLittle })
+}
+
+/// How far an operation has come in this transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    Done,
+    NeedsNextTransaction,
+}
+
+/// What the operations of one transaction share.
+struct Batch<'b> {
+    planner: &'b Planner,
+    revision: StackRevision,
+    rights: AuthorRights<'b>,
+    now: Timestamp,
+    /// The estimated size of the transaction so far, including the stack.
+    bytes: usize,
+}
+
+impl Batch<'_> {
+    /// Writes the service of a step if the author may change it, and then revives its tasks if the step asks for that.
+    fn perform(
+        &mut self,
+        tx: &mut Transaction,
+        stack: &mut Stack,
+        step: &RolloutStep,
+        operation: Operation,
+        random: &mut impl RngCore,
+    ) -> Result<Progress, Error> {
+        if is_change(step) {
+            self.rights.check(self.planner, step)?;
+        }
+
+        let is_apply = matches!(operation, Operation::Apply(_));
+        if is_apply && !step.successor.is_empty() {
+            hand_over(tx, stack, self.planner, &self.rights, step, self.now)?;
+        } else if let Some(write) = ServiceWrite::needed(tx, stack, self.planner, operation) {
+            if !self.reserve(tx, write.estimated_bytes(tx, step)) {
+                return Ok(Progress::NeedsNextTransaction);
+            }
+
+            if let ServiceWrite::Put(valid) = &write {
+                check_networks(tx, valid.spec())?;
+            }
+            write.apply(tx, step, &self.revision, self.now, random)?;
+        }
+
+        if is_apply && revive(tx, step, &self.revision, self.now, random)? == Revival::Unfinished {
+            return Ok(Progress::NeedsNextTransaction);
+        }
+        Ok(Progress::Done)
+    }
+
+    /// Counts a write of this size. Returns false if it does not fit.
+    fn reserve(&mut self, tx: &Transaction, bytes: usize) -> bool {
+        let fits = has_room(tx, self.bytes + bytes);
+        if fits {
+            self.bytes += bytes;
+        }
+        fits
+    }
 }
 
 /// Whether a step writes more than its own spec, so that its size is not estimated.

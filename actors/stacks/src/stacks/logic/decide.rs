@@ -230,41 +230,71 @@ impl FollowedRollout {
         let are_steps_done = stack.steps.iter().all(|step| step.is_done);
         let wait = if are_steps_done { Wait::All } else { options.wait() };
 
-        let failure = if now >= self.next_poll { self.poll(view, stack, wait, now) } else { None };
-        if let Some(end) = interference(view, stack, &self.planner) {
+        if let Some(end) = self.early_end(view, stack, wait, now) {
             return Some(StackWrite::Finish(end));
         }
-        if let Some(message) = failure
-            && !self.is_waiting_for_nodes(view, now)
-        {
-            return Some(StackWrite::Finish(RolloutEnd::Failed(message)));
+        if let Some(write) = self.due_write(view, stack, options.wait()) {
+            return Some(write);
         }
-
-        let has_reached = |name: &str, stage| self.has_reached(name, stage);
-        let due = self.planner.due_in_turns(&stack.steps, options.wait(), has_reached, |step| {
-            member_state(view, step)
-        });
-        if let Some(&first) = due.first()
-            && !lacks_port(view, stack, &self.planner, first)
-        {
-            return Some(StackWrite::Advance { planner: self.planner.clone(), due });
-        }
-
-        let is_finished =
-            |step: &RolloutStep| step.is_done && has_reached(&step.name, goal(step, wait));
-        let unfinished = stack.steps.iter().find(|step| !is_finished(step));
-        if let Some(open) = unfinished.or_else(|| self.reopen_waits(view, stack)) {
+        if let Some(open) = self.open_step(view, stack, wait) {
             return self.timeout(open, options.timeout_seconds, now).map(StackWrite::Finish);
         }
+        Some(self.closing_write(stack))
+    }
 
+    /// Polls the tasks if that is due. Returns the end of a rollout that another client has disturbed, or that has failed.
+    fn early_end(
+        &mut self,
+        view: &View,
+        stack: &Stack,
+        wait: Wait,
+        now: Instant,
+    ) -> Option<RolloutEnd> {
+        let failure = if now >= self.next_poll { self.poll(view, stack, wait, now) } else { None };
+        if let Some(end) = interference(view, stack, &self.planner) {
+            return Some(end);
+        }
+
+        let message = failure?;
+        if self.is_waiting_for_nodes(view, now) { None } else { Some(RolloutEnd::Failed(message)) }
+    }
+
+    /// Returns the write of the services whose turn has come, unless the first of them still lacks a port.
+    fn due_write(&self, view: &View, stack: &Stack, wait: Wait) -> Option<StackWrite> {
+        let has_reached = |name: &str, stage| self.has_reached(name, stage);
+        let state_of = |step: &RolloutStep| member_state(view, step);
+        let due = self.planner.due_in_turns(&stack.steps, wait, has_reached, state_of);
+
+        let first = *due.first()?;
+        if lacks_port(view, stack, &self.planner, first) {
+            return None;
+        }
+        Some(StackWrite::Advance { planner: self.planner.clone(), due })
+    }
+
+    /// Returns the first step that has not reached its goal, or else one whose service has gone down since.
+    fn open_step<'s>(
+        &mut self,
+        view: &View,
+        stack: &'s Stack,
+        wait: Wait,
+    ) -> Option<&'s RolloutStep> {
+        let is_finished =
+            |step: &RolloutStep| step.is_done && self.has_reached(&step.name, goal(step, wait));
+        let unfinished = stack.steps.iter().find(|step| !is_finished(step));
+
+        unfinished.or_else(|| self.reopen_waits(view, stack))
+    }
+
+    /// Returns the next of the writes that follow once all steps have reached their goals.
+    fn closing_write(&self, stack: &Stack) -> StackWrite {
         if stack.steps.iter().any(awaits_routes) {
-            return Some(StackWrite::TakeRoutes { planner: self.planner.clone() });
+            return StackWrite::TakeRoutes { planner: self.planner.clone() };
         }
-
         if stack.chores.as_ref().is_some_and(|chores| !chores.deferred_orders.is_empty()) {
-            return Some(StackWrite::SettleOrder);
+            return StackWrite::SettleOrder;
         }
-        Some(StackWrite::Finish(RolloutEnd::Completed))
+        StackWrite::Finish(RolloutEnd::Completed)
     }
 
     /// Begins the waits again for the services that have gone down since their own wait. Returns the first of them.
