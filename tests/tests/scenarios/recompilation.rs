@@ -1,10 +1,42 @@
-//! Lifts the facts of what release 0.6 has stored, and generates the same bytes from them (FACTS-1).
+//! Lifts the facts of what the releases have stored, and generates the same bytes from them (FACTS-1).
 
-use actors::{project_specs, stacks::logic::content, store::View};
+use std::{fs::File, path::Path, sync::LazyLock};
+
+use actors::{
+    project_specs,
+    stacks::logic::content,
+    store::{View, ViewBuilder},
+};
+use backup::Passphrase;
 use project_plan::facts::{compile, lift};
 use protocol::{objects::Service, swarm::Stack, wire::ServiceSpec};
 use rollout::{NAMESPACE_LABEL, compare};
 use tests::recorded;
+
+/// The folders in `tests/data` with a backup. Each backup is of the same cluster as the state directory of its release.
+const RELEASES: [&str; 5] = ["a536225", "fb62fae", "8d703e65", "e50676cc", "152c7d99"];
+
+/// The tests share the stores, because the key of each backup takes a second to derive.
+static STORES: LazyLock<Vec<View>> = LazyLock::new(|| {
+    let mut stores = vec![recorded::deployed(), recorded::rolled_back()];
+    stores.extend(RELEASES.map(read_backup));
+    stores
+});
+
+fn read_backup(release: &str) -> View {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("data").join(release);
+    let passphrase = Passphrase::read(&folder.join("passphrase")).expect("test data");
+    let file = File::open(folder.join("backup.age")).expect("test data");
+
+    let mut builder = ViewBuilder::default();
+    let header = backup::read(file, &passphrase, |objects| {
+        builder.add_fields(&objects).expect("what a release has stored can be read");
+    });
+
+    let view = builder.finish(header.expect("the backup is whole").index);
+    assert!(view.services().count() > 0, "{release}");
+    view
+}
 
 fn spec_of<'v>(view: &'v View, service: &str) -> &'v ServiceSpec {
     &view.service_named(service).expect("it is recorded").spec
@@ -17,28 +49,37 @@ fn kept_specs(service: &Service) -> Vec<&ServiceSpec> {
     specs.chain(history).chain(service.stable_spec_copy()).collect()
 }
 
+/// A label that is already there would keep its spelling, whatever the facts generate.
+fn without_generated_labels(spec: &ServiceSpec) -> ServiceSpec {
+    let mut erased = spec.clone();
+    let annotations = erased.annotations.as_mut().expect("a service has a name");
+
+    annotations.labels.retain(|key, _| !key.starts_with("swarm.stack."));
+    erased
+}
+
 #[test]
 fn lifted_facts_generate_the_stored_labels() {
-    for view in [recorded::deployed(), recorded::rolled_back()] {
+    for view in STORES.as_slice() {
         for stored in view.services() {
-            let lifted = project_specs::with_facts(&view, stored);
+            let lifted = project_specs::with_facts(view, stored);
             let lifted = lifted.as_ref().unwrap_or(stored);
 
             for (old, new) in kept_specs(stored).into_iter().zip(kept_specs(lifted)) {
-                let mut generated = new.clone();
+                let mut generated = without_generated_labels(new);
                 generated.edit_facts(|_| {});
                 generated.forget_facts();
 
                 assert_eq!(generated, *old, "{}", stored.name());
             }
-            assert!(project_specs::with_facts(&view, lifted).is_none(), "{}", stored.name());
+            assert!(project_specs::with_facts(view, lifted).is_none(), "{}", stored.name());
         }
     }
 }
 
 #[test]
 fn compiling_reproduces_the_task_spec_of_each_service() {
-    for view in [recorded::deployed(), recorded::rolled_back()] {
+    for view in STORES.as_slice() {
         for stored in view.services() {
             let Some(project) = stored.spec.label(NAMESPACE_LABEL) else { continue };
             let Some(record) = view.project(project) else { continue };
