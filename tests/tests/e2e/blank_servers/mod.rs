@@ -14,6 +14,11 @@ use crate::{
 
 const ADD_ALL: &str = "swarmctl node add --use --name prod root@a deploy@b root@c";
 
+const UPGRADE_WITH_KEPT_STATE: &str = "XDG_STATE_HOME=$PWD/kept swarmctl node upgrade";
+
+/// No node can run its service, so its rollout does not end.
+const WAITING_STACK: &str = "services: {web: {image: busybox, deploy: {placement: {constraints: [node.hostname==absent]}}}}";
+
 const PROJECT: &str = "
 services:
   web:
@@ -86,12 +91,15 @@ fn managers_of_the_last_release_are_backed_up_and_upgraded_over_ssh() {
     eventually("the end of the rollout", || {
         machines.try_run("swarmctl stack history shop | grep -w completed")
     });
-    let report = machines.run("XDG_STATE_HOME=$PWD/kept swarmctl node upgrade");
+    refuse_upgrade_during_a_rollout(&machines);
+
+    let report = machines.run(UPGRADE_WITH_KEPT_STATE);
     assert_eq!(report.matches(": is back").count(), 3, "{report}");
     assert_has(&report, concat!("All nodes run swarmd ", env!("CARGO_PKG_VERSION")));
     assert_eq!(machines.run(upgrades::LIST_CONTAINERS), containers);
 
-    assert_has(&report, "Saved the state of the cluster");
+    let (before_installations, _) = report.split_once(": installing").expect("an installation");
+    assert_has(before_installations, "Saved the state of the cluster");
     machines.run(
         "saved=$(echo kept/swarmctl/before-*)
         swarmd inspect --passphrase-file $saved/passphrase $saved/state.backup",
@@ -99,6 +107,22 @@ fn managers_of_the_last_release_are_backed_up_and_upgraded_over_ssh() {
 
     machines.run("swarmctl up --resolve-image never");
     assert_eq!(machines.run(upgrades::LIST_CONTAINERS), containers, "after an unchanged `up`");
+}
+
+/// Only the released `swarmctl` can change the stacks of released managers.
+fn refuse_upgrade_during_a_rollout(machines: &Machines) {
+    let released = Version::Released.program("swarmctl");
+    machines.run(&format!(
+        "echo '{WAITING_STACK}' >waiting.yml
+        {} stack deploy --resolve-image never -c waiting.yml waiting",
+        released.display()
+    ));
+
+    let refusal = machines.refused(UPGRADE_WITH_KEPT_STATE);
+    machines.run(&format!("{} stack rm waiting", released.display()));
+
+    assert_has(&refusal, "no node was upgraded, because the rollout of waiting is unfinished");
+    assert!(!refusal.contains(": installing"), "{refusal}");
 }
 
 fn refuse_unsuitable_servers(machines: &Machines) {

@@ -14,7 +14,7 @@ use crate::{
     volume_data::assert_has,
 };
 
-const PROJECT: &str = "
+pub(super) const PROJECT: &str = "
 name: shop
 services:
   web:
@@ -60,17 +60,28 @@ const LISTINGS: [&str; 5] =
     ["config ls -q", "network ls -q", "secret ls -q", "service ls -q", "task ls --all -q"];
 
 /// A machine with both versions of `swarmctl`, and the folder of the project.
-struct Laptop {
+pub(super) struct Laptop {
     folder: TempDir,
 }
 
 impl Laptop {
+    pub(super) fn with_project(text: &str) -> Self {
+        let laptop = Self { folder: TempDir::new().expect("a folder") };
+        laptop.write_project(text);
+        laptop
+    }
+
     fn write_project(&self, text: &str) {
         fs::write(self.folder.path().join("compose.yml"), text).expect("it can be written");
     }
 
     /// Runs `swarmctl` in the folder, and returns both its outputs.
-    fn run(&self, client: Version, manager: &Daemon, line: &str) -> Result<String, String> {
+    pub(super) fn run(
+        &self,
+        client: Version,
+        manager: &Daemon,
+        line: &str,
+    ) -> Result<String, String> {
         let mut command = Command::new(client.program("swarmctl"));
         command
             .args(line.split(' '))
@@ -90,8 +101,7 @@ impl Laptop {
 fn released_swarmctl_reads_and_is_refused_before_any_change() {
     let swarm = Swarm::of(2);
     let first = &swarm.managers[0];
-    let laptop = Laptop { folder: TempDir::new().expect("a folder") };
-    laptop.write_project(PROJECT);
+    let laptop = Laptop::with_project(PROJECT);
     laptop.run(Version::UnderTest, first, "up --resolve-image never").expect("it is deployed");
     let before = observe(first);
 

@@ -2,6 +2,7 @@
 //! the daemons of the last release, and refuses the changes of that release's `swarmctl`.
 
 mod client;
+mod mixed_managers;
 mod notifications;
 mod project;
 mod project_data;
