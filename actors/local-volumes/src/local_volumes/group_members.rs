@@ -36,7 +36,7 @@ pub(super) fn outage_warnings(view: &View, volumes: &VolumeGroup, operation: &st
         if outage.awaits_transfer {
             warning += &format!("; the {operation} first waits for the end of another transfer");
         } else if outage.awaited.is_some() {
-            let limit = if outage.awaits_start { "ten minutes" } else { "a minute" };
+            let limit = if outage.is_for_start { "ten minutes" } else { "a minute" };
             warning += &format!("; the {operation} first waits up to {limit} for that member");
         }
         warnings.push(warning);
@@ -47,7 +47,7 @@ pub(super) fn outage_warnings(view: &View, volumes: &VolumeGroup, operation: &st
 /// Whether a transfer that has `waited` to stop the users of some volumes must wait longer.
 pub(super) fn awaits_other_member(view: &View, volumes: &VolumeGroup, waited: Duration) -> bool {
     outages_of_hold(view, volumes).iter().any(|outage| {
-        let limit = if outage.awaits_start { STARTING_MEMBER_TIMEOUT } else { DOWN_MEMBER_TIMEOUT };
+        let limit = if outage.is_for_start { STARTING_MEMBER_TIMEOUT } else { DOWN_MEMBER_TIMEOUT };
         let has_time_left = outage.awaited.is_some() && waited < limit;
 
         // The wait for another transfer needs no limit, because a hold ends when its transfer stalls.

@@ -77,7 +77,7 @@ pub struct GroupOutage {
     /// The first name among the other members that the stop should wait for.
     pub awaited: Option<String>,
     /// Whether one of those members is starting, so that a wait is likely to prevent the outage.
-    pub awaits_start: bool,
+    pub is_for_start: bool,
     /// Whether one of those members starts again when the transfer of its data ends.
     pub awaits_transfer: bool,
 }
@@ -107,7 +107,7 @@ impl GroupOutage {
             group: group.to_owned(),
             stopped: stopped.iter().map(|member| member.name.to_owned()).collect(),
             awaited: in_the_way.first().map(|fellow| fellow.name.to_owned()),
-            awaits_start: in_the_way.iter().any(|fellow| fellow.is_starting),
+            is_for_start: in_the_way.iter().any(|fellow| fellow.is_starting),
             awaits_transfer: in_the_way.iter().any(|fellow| fellow.is_held),
         })
     }

@@ -18,7 +18,7 @@ pub(crate) fn awaits_starting_member(view: &View, command: &ProjectCommand) -> b
     let outages = outages_of_stop(view, |task| {
         restarts.iter().any(|step| step.id == task.service_id.as_str())
     });
-    outages.iter().any(|outage| outage.awaits_start)
+    outages.iter().any(|outage| outage.is_for_start)
 }
 
 fn is_restart(step: &CommandStep) -> bool {
