@@ -201,6 +201,8 @@ impl Cluster for LeaderCluster {
         self.write(move |tx, command| writes::remove(tx, command, kind, &step)).await
     }
 
+    /// Deletes one copy of a volume on its node, if the author of the command may do so. A copy that is already gone counts
+    /// as deleted, because a new leader repeats the step.
     async fn delete_volume(&self, copy: &VolumeCopy) -> Result<(), Fault> {
         self.await_report(&copy.node_id.as_str().into()).await;
 
@@ -225,8 +227,11 @@ impl Cluster for LeaderCluster {
 
         match answer {
             Ok(Ok(_warning)) => Ok(()),
+            // The call itself has failed, so the outcome on the node is unknown.
             Ok(Err(NodeCallError::Broker(error))) => Err(Interruption(error.to_string()).into()),
+            // The node reports an error also for a copy that an earlier leader has deleted.
             Ok(Err(_)) if self.is_deleted(copy).await => Ok(()),
+            // The caller retries `Busy` for a while, because a task that is ending may still use the volume.
             Ok(Err(error)) => Err(Fault::Busy(error.to_string())),
             Err(error) => Err(Fault::Busy(error.to_string())),
         }

@@ -40,6 +40,21 @@ fn protected_preview() -> Finding {
         .with_remedy("deploy previews with `x-swarm: {protect: false}` in a further compose file")
 }
 
+/// Writes into the new `record` what a deployment states about its project. `before` is the record that it replaces.
+fn apply_settings(record: &mut ProjectData, facts: &DataFacts, before: &ProjectData) {
+    record.is_protected = facts.protects.unwrap_or(before.is_protected);
+    record.service_files.extend(facts.service_files.clone());
+
+    let keeps_recorded_origin = facts.keeps_origin && before.origin.is_some();
+    if facts.origin.is_some() && !keeps_recorded_origin {
+        record.origin.clone_from(&facts.origin);
+    }
+
+    if facts.resets_mounts {
+        record.relocations.clear();
+    }
+}
+
 /// Returns the record of a project's data after some services get the `wanted` specs, and findings about the data that
 /// they leave behind. The `staying` services remain deployed, so no new service counts as one of them under another name.
 pub fn plan_data(
@@ -55,28 +70,20 @@ pub fn plan_data(
     let mounts_of = |spec| ServiceMounts::planned(spec, facts, &before, running, cluster);
     let services = Vec::from_iter(wanted.iter().copied().map(mounts_of));
 
-    let mut left = left::find(&before, &services, &staying.iter().collect());
-    left.extend(left::replaced(&before, &services, &facts.replaced_paths));
+    let mut left_behind = left::find(&before, &services, &staying.iter().collect());
+    left_behind.extend(left::replaced(&before, &services, &facts.replaced_paths));
 
     let mut plan =
-        DataPlan { record: next_record(&before, &services, &left), ..Default::default() };
-    plan.record.is_protected = facts.protects.unwrap_or(before.is_protected);
-    plan.record.service_files.extend(facts.service_files.clone());
-    let keeps_recorded_origin = facts.keeps_origin && before.origin.is_some();
-    if facts.origin.is_some() && !keeps_recorded_origin {
-        plan.record.origin.clone_from(&facts.origin);
-    }
-    if facts.resets_mounts {
-        plan.record.relocations.clear();
-    }
+        DataPlan { record: next_record(&before, &services, &left_behind), ..Default::default() };
+    apply_settings(&mut plan.record, facts, &before);
     claim_new_volumes(&mut plan.record, &facts.external_volumes, cluster);
 
-    // Forget the move of a folder once a service writes to its earlier path, because another folder is there now.
+    // Drop the recorded move of a folder once a service writes to its earlier path, because another folder is there now.
     plan.record
         .moved_folders
         .retain(|earlier, _| !services.iter().any(|service| service.writes_below(earlier)));
 
-    plan.findings.extend(left.iter().map(|data| data.judged(facts, cluster)));
+    plan.findings.extend(left_behind.iter().map(|data| data.judged(facts, cluster)));
     origin::check(&mut plan, facts, cluster);
     if facts.is_disposable && plan.record.is_protected {
         plan.findings.push(protected_preview());

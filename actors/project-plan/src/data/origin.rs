@@ -30,7 +30,7 @@ pub(super) fn check(plan: &mut DataPlan, facts: &DataFacts, cluster: &DataSnapsh
     name_unclaimed_volumes(plan, cluster);
 }
 
-/// Stops a deployment that may replace an unrelated project of the same name.
+/// Adds a finding that stops the deployment if it may replace an unrelated project of the same name.
 fn check_namesake(
     plan: &mut DataPlan,
     facts: &DataFacts,
@@ -44,11 +44,15 @@ fn check_namesake(
     let Some(last) = &cluster.record.origin else { return };
 
     let are_remotes_known = !last.remote_hash.is_empty() && !origin.remote_hash.is_empty();
-    let source = if are_remotes_known && last.remote_hash != origin.remote_hash {
+    let is_other_repository = are_remotes_known && last.remote_hash != origin.remote_hash;
+    let is_other_folder_of_same_name =
+        !are_remotes_known && facts.is_named_after_folder && facts.has_namesake_folder;
+    let source = if is_other_repository {
         "another Git repository"
-    } else if !are_remotes_known && facts.is_named_after_folder && facts.has_namesake_folder {
+    } else if is_other_folder_of_same_name {
         &last.folder
     } else {
+        // Nothing suggests that the last deployment was of another project.
         return;
     };
 
@@ -78,16 +82,10 @@ fn check_predecessor(
     let is_named_after_new_folder = has_moved && facts.is_named_after_folder;
     let name = &earlier.name;
 
-    let writes_to_folder = |record: &ProjectData| {
-        let project_folder = folder(&record.origin);
-        record
-            .uses
-            .iter()
-            .any(|data_use| Path::new(&data_use.location).starts_with(&project_folder))
-    };
-    let do_both_write =
-        earlier.is_deployed && writes_to_folder(&earlier.record) && writes_to_folder(&plan.record);
-    if is_named_after_new_folder && do_both_write {
+    let are_both_writing = earlier.is_deployed
+        && writes_to_own_folder(&earlier.record)
+        && writes_to_own_folder(&plan.record);
+    if is_named_after_new_folder && are_both_writing {
         let message =
             format!("this folder was the project {name}, which still writes to its files");
         let remedy = format!(
@@ -100,7 +98,7 @@ fn check_predecessor(
 
     // One folder can have several projects at once, such as staging and production.
     let is_sibling = !has_moved && earlier.is_deployed;
-    if is_sibling || facts.is_disposable || !earlier.record.disposable_by.is_empty() {
+    if is_sibling || is_either_disposable(facts, earlier) {
         return;
     }
 
@@ -141,6 +139,17 @@ fn empty_start(
     ))
 }
 
+/// Whether a project has data inside the folder from which it is deployed.
+fn writes_to_own_folder(record: &ProjectData) -> bool {
+    let folder = record.origin.as_ref().map_or("", |origin| origin.folder.as_str());
+    record.uses.iter().any(|data_use| Path::new(&data_use.location).starts_with(folder))
+}
+
+/// Whether the new or the earlier project is disposable, so that the new one is not expected to have the earlier data.
+fn is_either_disposable(facts: &DataFacts, earlier: &EarlierProject) -> bool {
+    facts.is_disposable || !earlier.record.disposable_by.is_empty()
+}
+
 /// Reports each path at which a new project lacks the data of a removed project from another clone of its repository.
 fn check_other_clone(
     plan: &mut DataPlan,
@@ -148,7 +157,7 @@ fn check_other_clone(
     earlier: &EarlierProject,
     cluster: &DataSnapshot,
 ) {
-    if facts.is_disposable || !earlier.record.disposable_by.is_empty() {
+    if is_either_disposable(facts, earlier) {
         return;
     }
 

@@ -13,8 +13,9 @@ use protocol::{
 
 use crate::{DeployedProject, deployed::spec_of};
 
-/// Stops the specs of a request that creates services, and takes out the services that must stay as they are.
-pub(super) fn stop_in_advance(
+/// For `create`, which starts nothing: marks each spec in the request as stopped, but moves the services that must stay as
+/// they are to the unselected ones. Leaves any other request unchanged.
+pub(super) fn mark_stopped_or_keep(
     request: &mut PrepareRequest,
     project: &DeployedProject,
     tasks: &ObservedTasks,

@@ -38,15 +38,16 @@ pub struct PreparedDeployment {
 /// Returns the specs to deploy and the files to upload, or else a refusal.
 pub fn prepare(request: PrepareRequest, project: &DeployedProject) -> PreparedDeployment {
     let mut prepared = PreparedDeployment::default();
-    let Err(refusal) = run_steps(request, project, &mut prepared) else { return prepared };
+    let Err(refusal) = fill_preparation(request, project, &mut prepared) else { return prepared };
 
     let findings = prepared.preparation.findings;
     let preparation = Preparation { refusal: Some(refusal), findings, ..Default::default() };
     PreparedDeployment { preparation, ..Default::default() }
 }
 
-/// Leaves out what `create` keeps, plans the mounts, and then completes the specs.
-fn run_steps(
+/// Turns the specs of a request into those to deploy, and puts them into `prepared` with the uploads and the findings.
+/// After a refusal, `prepared` has the findings up to that point.
+fn fill_preparation(
     mut request: PrepareRequest,
     project: &DeployedProject,
     prepared: &mut PreparedDeployment,
@@ -54,14 +55,14 @@ fn run_steps(
     let has_docker_manager = project.has_docker_manager();
     let tasks = request.tasks.take().unwrap_or_else(|| observe(project));
 
-    create::stop_in_advance(&mut request, project, &tasks, &mut prepared.preparation)?;
+    create::mark_stopped_or_keep(&mut request, project, &tasks, &mut prepared.preparation)?;
     places::plan(&mut request, project, &tasks, prepared)?;
     let preparation = &mut prepared.preparation;
 
     // Whether a service has data, and so must stop before its successor starts, depends on its final mounts.
     for spec in specs_mut(&mut request.services) {
         let deployed = project.service(spec.name()).map(spec_of);
-        // The client of a project goes on to decide about the order, which a singleton settles.
+        // A service that becomes a singleton here needs no decision about its update order afterwards.
         if spec.is_of_project() && !has_docker_manager {
             preparation.findings.extend(keep_one_writer_on_file_server(deployed, spec));
         }

@@ -19,7 +19,8 @@ use crate::{
 
 const NANOS_PER_MILLI: u128 = 1_000_000;
 
-/// Rewrites the mounts and the constraints in a request, and adds the record and the uploads to `prepared`.
+/// Decides where the data of each bind mount lies, and rewrites the mounts and the constraints in a request to match. Adds
+/// the new record, the uploads and the changed paths to `prepared`. Refuses if a service could start on the wrong data.
 pub(super) fn plan(
     request: &mut PrepareRequest,
     project: &DeployedProject,
@@ -30,24 +31,25 @@ pub(super) fn plan(
     let preparation = &mut prepared.preparation;
     let stored = &project.places;
 
-    let mut followed = stored.clone();
-    let mut changes = PathChanges::follow(&mut followed, &checkout);
+    let mut after_moves = stored.clone();
+    let mut changes = PathChanges::follow_project_folder(&mut after_moves, &checkout);
 
-    let start = if request.resets_places { ProjectRecord::default() } else { followed.clone() };
-    let mut record = replace_bind_mounts(request, &checkout, project, tasks, start, preparation)?;
+    let base_record =
+        if request.resets_places { ProjectRecord::default() } else { after_moves.clone() };
+    let mut record =
+        replace_bind_mounts(request, &checkout, project, tasks, base_record, preparation)?;
 
     record_checked_places(&mut record, stored, &folder_states(request));
     check_paths(request, &checkout, &mut record, &mut changes)
         .map_err(|reason| PreparationRefusal { reason, ..Default::default() })?;
 
-    let began = request.ticket.as_ref().map_or(0, |ticket| ticket.unix_nanos);
-    let millis = u128::try_from(began).unwrap_or_default() / NANOS_PER_MILLI;
+    let began_millis = began_unix_millis(request);
     let replaced_paths =
-        changes.permit_fresh_starts(specs_mut(&mut request.services).collect(), millis);
+        changes.permit_fresh_starts(specs_mut(&mut request.services).collect(), began_millis);
 
     record_folder(&mut record, &checkout);
     record_former_homes(&mut record, stored);
-    assign_ids(&mut record, [&followed, stored], &project.id_prefix);
+    assign_ids(&mut record, [&after_moves, stored], &project.id_prefix);
     for spec in specs_mut(&mut request.services) {
         link_mounts(spec, &record);
     }
@@ -59,6 +61,12 @@ pub(super) fn plan(
     prepared.replaced_paths = replaced_paths;
     prepared.empty_paths = changes.empty_paths;
     Ok(())
+}
+
+/// Returns when the deployment began, in milliseconds since 1970, or 0 if the request does not say.
+fn began_unix_millis(request: &PrepareRequest) -> u128 {
+    let nanos = request.ticket.as_ref().map_or(0, |ticket| ticket.unix_nanos);
+    u128::try_from(nanos).unwrap_or_default() / NANOS_PER_MILLI
 }
 
 fn folder_states(request: &PrepareRequest) -> BTreeMap<String, FolderState> {
@@ -76,7 +84,7 @@ fn check_paths(
     record: &mut ProjectRecord,
     changes: &mut PathChanges,
 ) -> Result<(), String> {
-    changes.follow_reports(&folder_states(request), record, checkout);
+    changes.apply_node_reports(&folder_states(request), record, checkout);
     changes.refuse_paths_of_other_checkouts(&request.project, record, checkout);
 
     let planned = Vec::from_iter(specs(&request.services));

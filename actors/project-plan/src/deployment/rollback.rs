@@ -25,23 +25,25 @@ pub fn restore_sent_folders(restored: &mut [StackService], deployed: &[&Service]
         let Some(running) = deployed.iter().find(|service| service.name() == spec.name()) else {
             continue;
         };
+        // A fill names a volume and the image from which that volume gets the files of a sent folder.
         let keeps_images = fills(spec).eq(fills(&running.spec));
 
         // After a deployment of only some services, the others name an older image than their folder had.
         let is_outdated =
             |fill: &VolumeFill<'_>| keeps_images && mixed_volumes.contains(fill.volume);
         let current_fills = fills(spec).filter(|fill| !is_outdated(fill));
-        let Some(&number) = current_fills.filter_map(|fill| change_numbers.get(fill.volume)).max()
-        else {
+        let latest_change = current_fills.filter_map(|fill| change_numbers.get(fill.volume)).max();
+        let Some(&change_number) = latest_change else {
             continue;
         };
 
         // This rollback may have written the service already, before the leader changed.
-        let is_requested = running.spec.facts().folder_restoration == Some(number);
+        let is_requested = running.spec.facts().folder_restoration == Some(change_number);
+        // A spec with other images gets new tasks anyway.
         if keeps_images && !is_requested {
             force_new_tasks(spec, &running.spec);
         }
-        spec.edit_facts(|facts| facts.folder_restoration = Some(number));
+        spec.edit_facts(|facts| facts.folder_restoration = Some(change_number));
     }
 }
 

@@ -114,7 +114,8 @@ async fn execute_stage<'s>(
     Ok(errors)
 }
 
-/// Does one step, and adds its service to the wait of the stage.
+/// Executes one step of a command. If the step starts, stops or removes a service, tells `wait` which tasks must start or
+/// end before the next stage begins.
 async fn execute_step<'s>(
     step: &'s CommandStep,
     cluster: &impl Cluster,

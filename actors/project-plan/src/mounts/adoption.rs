@@ -229,7 +229,8 @@ impl MountPlanner<'_> {
         Some(place_at(reader.node_id.as_deref()?, &path))
     }
 
-    /// Returns the volume that a service of an inactive profile will fill, such as a certbot with `./certs`.
+    /// Returns a place for a source in the volume that a service of an inactive profile will fill, such as a certbot with
+    /// `./certs`. Returns `None` if no such service writes to the source, or if the source cannot use that volume.
     fn volume_of_inactive_writer(&self, source: &SharedSource<'_>) -> Option<MountPlace> {
         let mount = source.mount;
         let written = self.inactive_writer_around(mount)?;
@@ -239,15 +240,14 @@ impl MountPlanner<'_> {
         let has_copy =
             source.uses.iter().any(|(spec, own)| self.has_deployed_copy(spec, own, None));
         let is_direct = written_place.is_some_and(|place| !place.is_volume());
-        if self.cluster.local_node.is_some()
-            || self.sources.is_writable(mount)
-            || has_copy
-            || is_direct
-        {
+        let is_checkout_on_node = self.cluster.local_node.is_some();
+        let has_active_writer = self.sources.is_writable(mount);
+        if is_checkout_on_node || has_active_writer || has_copy || is_direct {
             return None;
         }
 
         if Path::new(written) == Path::new(&mount.source) {
+            // A place with neither a path nor an outer folder stands for the volume of the source itself.
             return Some(MountPlace::default());
         }
 

@@ -97,14 +97,12 @@ impl MountPlanner<'_> {
             self.has_records(spec) && !needs_node && !has_port_address(spec);
         match self.judge_needs(spec) {
             // The service already runs on the right node, and a new constraint would only replace its tasks.
-            NeedsVerdict::Stays(_) if is_deployed_without_home => return Ok(None),
-            NeedsVerdict::Stays(node) | NeedsVerdict::GoesTo(node) => {
-                return Ok(Some(node.id.clone()));
-            }
-            NeedsVerdict::NoChoice => {}
+            NeedsVerdict::Stays(_) if is_deployed_without_home => Ok(None),
+            NeedsVerdict::Stays(node) | NeedsVerdict::GoesTo(node) => Ok(Some(node.id.clone())),
+            // What the service needs from a machine, such as an address, does not single out a node.
+            NeedsVerdict::NoChoice if needs_node => self.required_home(spec).map(Some),
+            NeedsVerdict::NoChoice => Ok(self.optional_home(spec)),
         }
-
-        if needs_node { self.required_home(spec).map(Some) } else { Ok(self.optional_home(spec)) }
     }
 
     /// Chooses the node for a service that must stay on one node. Its data decides first.

@@ -41,7 +41,8 @@ pub(super) enum IncompleteMove {
 }
 
 impl IncompleteMove {
-    /// Returns `None` if the move is complete. `states` are what the node reports for both paths.
+    /// Returns why a moved path may lack the newest data. `states` are what the node reports for both paths. Returns `None`
+    /// if the move is complete, or if the node has reported nothing to judge it by.
     pub(super) fn of(
         moved: MovedPath<'_>,
         states: &BTreeMap<String, FolderState>,
@@ -59,7 +60,7 @@ impl IncompleteMove {
             return Some(Self::WrittenAtEarlierPath);
         }
 
-        // The node protects a path that it has recorded.
+        // Once a task has started at the present path, the node itself notices a loss of its data.
         if states.get(present) != Some(&FolderState::Unrecorded) {
             return None;
         }
@@ -73,6 +74,7 @@ impl IncompleteMove {
             return Some(Self::NotUsedYet);
         }
 
+        // The earlier path had data, which is no longer there.
         if lacks_files(checkout, present) { Some(Self::DataLost) } else { Some(Self::OtherFolder) }
     }
 

@@ -118,6 +118,8 @@ pub fn plan(
 
         planner.find_unplaced_host_gateway(spec);
     }
+
+    // All places are decided. The remaining steps only add findings.
     planner.find_copies_of_direct_data();
     planner.find_sources_inside_volumes();
     planner.find_sources_apart_from_their_data();

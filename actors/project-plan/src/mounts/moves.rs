@@ -34,7 +34,7 @@ pub struct PathChanges {
     /// The paths in other folders that no longer exist, by their keys.
     pub lost_paths: BTreeMap<String, String>,
     /// The paths on which their nodes start no task without a permission, with the reasons.
-    pub held_paths: BTreeMap<String, FolderState>,
+    pub blocked_paths: BTreeMap<String, FolderState>,
     /// Where each path was before its project folder moved, by its present path.
     earlier_paths: BTreeMap<String, String>,
     /// The moved paths that may not have the newest data.
@@ -76,20 +76,14 @@ impl FolderHistory {
 impl PathChanges {
     /// Updates the recorded paths on the node of a checkout if their project folder has moved. Returns those moves, and the
     /// paths that the client has found empty, missing or replaced.
-    pub fn follow(record: &mut ProjectRecord, checkout: &ProjectCheckout) -> Self {
+    pub fn follow_project_folder(record: &mut ProjectRecord, checkout: &ProjectCheckout) -> Self {
         let origin = &checkout.origin.clone().unwrap_or_default();
         let mut changes = Self::default();
 
         for (key, place) in local_places(record, checkout) {
             let history = FolderHistory::of(key, place, origin);
             if let FolderHistory::MovedFrom(earlier) = &history {
-                changes.moved_folders.insert(earlier.clone(), origin.folder.clone());
-                let earlier_path = place.path.clone();
-                follow_moves(&mut place.path, &changes.moved_folders);
-                changes.earlier_paths.insert(place.path.clone(), earlier_path);
-
-                let message = format!("{key} has moved with its project folder to {}", place.path);
-                changes.findings.push(FindingCode::FolderMoved.about(key, message));
+                changes.move_place(key, place, earlier, &origin.folder);
             }
 
             let path = place.path.clone();
@@ -109,8 +103,20 @@ impl PathChanges {
         changes
     }
 
-    /// Replaces the guesses of the client by the `states` that the nodes have reported for the planned `record`.
-    pub fn follow_reports(
+    /// Rewrites the path of a place whose project folder has moved, and reports the move.
+    fn move_place(&mut self, key: &str, place: &mut MountPlace, from: &str, to: &str) {
+        self.moved_folders.insert(from.to_owned(), to.to_owned());
+        let earlier_path = place.path.clone();
+        follow_moves(&mut place.path, &self.moved_folders);
+        self.earlier_paths.insert(place.path.clone(), earlier_path);
+
+        let message = format!("{key} has moved with its project folder to {}", place.path);
+        self.findings.push(FindingCode::FolderMoved.about(key, message));
+    }
+
+    /// Corrects what the client has seen of each path in `record` with the `states` that the nodes have reported. A node
+    /// knows better, because it compares a path with the folder on which the last task has started.
+    pub fn apply_node_reports(
         &mut self,
         states: &BTreeMap<String, FolderState>,
         record: &ProjectRecord,
@@ -121,22 +127,36 @@ impl PathChanges {
             let Some(state) = states.get(path) else { continue };
 
             self.record_incomplete_move(path, states, checkout);
+            self.apply_folder_state(place, *state);
+        }
+    }
 
-            match state {
-                FolderState::Unrecorded if self.earlier_paths.contains_key(path) => {}
-                // No task has started on it yet, as after `create`.
-                FolderState::Unrecorded if place.is_checked_by_node => {
-                    self.deleted_paths.retain(|other| other != path)
+    /// Updates the lists of lost paths and the findings with the `state` that a node reports for the path of a place.
+    fn apply_folder_state(&mut self, place: &MountPlace, state: FolderState) {
+        let path = &place.path;
+
+        match state {
+            FolderState::Unrecorded => {
+                // If the node would have recorded a start, no task has used the path yet, as after `create`, so no data
+                // is missing. That does not hold for a moved path, whose tasks have started at the earlier one.
+                let has_moved = self.earlier_paths.contains_key(path);
+                if place.is_checked_by_node && !has_moved {
+                    self.deleted_paths.retain(|other| other != path);
                 }
-                FolderState::Unrecorded => {}
-                FolderState::Intact => self.forget(path),
-                // A replaced project folder stays a loss, because its clone has the files of the repository.
-                FolderState::Replaced if self.replaced_paths.contains(path) => {}
-                FolderState::Replaced => self.findings.push(replaced_folder(path)),
-                FolderState::DeletedEmpty | FolderState::Emptied | FolderState::Deleted => {
-                    self.forget(path);
-                    self.held_paths.insert(path.clone(), *state);
+            }
+            FolderState::Intact => self.clear_suspected_loss(path),
+            FolderState::Replaced => {
+                // A path that was replaced with its project folder already counts as lost, although it has files: those
+                // of a new clone of the repository. Any other replacement is only reported.
+                let counts_as_lost = self.replaced_paths.contains(path);
+                if !counts_as_lost {
+                    self.findings.push(replaced_folder(path));
                 }
+            }
+            FolderState::DeletedEmpty | FolderState::Emptied | FolderState::Deleted => {
+                // The node confirms the loss, and starts no task on the path without a permission.
+                self.clear_suspected_loss(path);
+                self.blocked_paths.insert(path.clone(), state);
             }
         }
     }
@@ -188,7 +208,7 @@ impl PathChanges {
         }
     }
 
-    /// Refuses the held paths that lie in another checkout than this one. That checkout
+    /// Refuses the blocked paths that lie in another checkout than this one. That checkout
     /// may only have moved, and a later deployment from there would then return to the old data.
     pub fn refuse_paths_of_other_checkouts(
         &mut self,
@@ -200,7 +220,7 @@ impl PathChanges {
         let local_folder = local_origin.map(|origin| origin.folder.as_str());
 
         for (key, place) in
-            record.places.iter().filter(|(_, place)| self.held_paths.contains_key(&place.path))
+            record.places.iter().filter(|(_, place)| self.blocked_paths.contains_key(&place.path))
         {
             let is_in_this_checkout = local_folder.is_some_and(|local| {
                 place.project_folder(key).is_none_or(|folder| folder == local)
@@ -220,7 +240,8 @@ impl PathChanges {
         }
     }
 
-    fn forget(&mut self, path: &str) {
+    /// Takes a path off the lists of paths that the client has found replaced or deleted.
+    fn clear_suspected_loss(&mut self, path: &str) {
         self.replaced_paths.retain(|other| other != path);
         self.deleted_paths.retain(|other| other != path);
     }
@@ -231,23 +252,23 @@ impl PathChanges {
         let mut named = BTreeSet::from_iter(self.replaced_paths.iter());
 
         for spec in specs {
-            let held = Vec::from_iter(
-                self.held_paths.iter().filter(|(path, _)| starts_writer(spec, path)),
+            let blocked = Vec::from_iter(
+                self.blocked_paths.iter().filter(|(path, _)| starts_writer(spec, path)),
             );
             let deleted = Vec::from_iter(
                 self.deleted_paths.iter().filter(|path| expects_data_in(spec, path)),
             );
-            if held.is_empty() && deleted.is_empty() {
+            if blocked.is_empty() && deleted.is_empty() {
                 continue;
             }
 
             // A running task keeps its folder, so the permission may lie unused until another folder is lost too.
-            let lost = held.iter().map(|(path, _)| *path).chain(deleted.iter().copied());
+            let lost = blocked.iter().map(|(path, _)| *path).chain(deleted.iter().copied());
             let folders = Vec::from_iter(lost.map(String::as_str));
             spec.permit_fresh_start_on(&folders, time);
 
             let with_data =
-                held.into_iter().filter(|(_, state)| **state != FolderState::DeletedEmpty);
+                blocked.into_iter().filter(|(_, state)| **state != FolderState::DeletedEmpty);
             named.extend(with_data.map(|(path, _)| path).chain(deleted));
         }
         named.into_iter().cloned().collect()

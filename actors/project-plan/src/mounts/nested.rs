@@ -29,26 +29,30 @@ impl MountPlanner<'_> {
             let Some(first) = nested.first() else { continue };
 
             if !self.can_run_beside(spec, &nested) {
-                let key = self.sources.key(first);
-                let statement = format!(
-                    "{} is a copy of this folder's {key}, and not the live data",
-                    first.target
-                );
-                let finding = FindingCode::MountElsewhere.of_service(spec.name(), statement);
-                self.findings
-                    .push(finding.with_remedy(format!("if it needs that, mount {key} itself")));
+                self.warn_of_copy(spec, first);
                 continue;
             }
 
-            // The engine cannot create a mount point in a read-only folder.
+            // The engine cannot create a mount point in a read-only folder, so each mount point must exist already.
             let Some(container) = spec.container_mut() else { return };
             if self.kind_of(&outer) == Some(Kind::Absent) {
+                // The checkout lacks the outer folder, so the inner mounts replace it.
                 container.mounts.retain(|mount| *mount != outer);
             } else if self.cluster.local_node.is_some() {
+                // The checkout is on a node and may be mounted as it is, so only its folders can be mount points.
                 nested.retain(|inner| self.kind_of(inner) == Some(Kind::Folder));
             }
             container.mounts.extend(nested);
         }
+    }
+
+    /// Warns that a service sees only a copy at the target of `inner`, because it cannot run where the live data is.
+    fn warn_of_copy(&mut self, spec: &ServiceSpec, inner: &Mount) {
+        let key = self.sources.key(inner);
+        let statement =
+            format!("{} is a copy of this folder's {key}, and not the live data", inner.target);
+        let finding = FindingCode::MountElsewhere.of_service(spec.name(), statement);
+        self.findings.push(finding.with_remedy(format!("if it needs that, mount {key} itself")));
     }
 
     /// Whether a service has a single task, and one node has both its own data and that of these mounts.

@@ -41,10 +41,15 @@ impl MountPlanner<'_> {
         // A deployed reader keeps its copy, because an unchanged deployment replaces no task.
         let has_copy = deployed.is_some() && self.has_deployed_copy(spec, mount, None);
         let keeps_copy = has_copy && !self.sources.is_writable(mount);
-        let is_possible = !self.is_local(home)
-            && (is_file || self.all_nodes_mount_inner_folders(spec))
+        if keeps_copy {
+            return None;
+        }
+
+        let can_mount_part = is_file || self.all_nodes_mount_inner_folders(spec);
+        let can_use_volume = can_mount_part
+            && !self.is_local(home)
             && self.can_run_beside(spec, slice::from_ref(&outer));
-        (is_possible && !keeps_copy).then(|| key.to_owned())
+        can_use_volume.then(|| key.to_owned())
     }
 
     /// Returns a mount of the innermost writable folder around a source that has a volume of its own.

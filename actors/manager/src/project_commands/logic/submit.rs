@@ -96,9 +96,9 @@ impl PlannedCommand {
             check_edit(view, step)?;
         }
 
-        let volumes = Vec::from_iter(command.deleted_volumes().map(|copy| copy.name.clone()));
-        if !volumes.is_empty() {
-            check_unprotected(view, &volumes)?;
+        let deleted_names = Vec::from_iter(command.deleted_volumes().map(|copy| copy.name.clone()));
+        if !deleted_names.is_empty() {
+            check_unprotected(view, &deleted_names)?;
         }
 
         let service_ids = project.services.into_iter().map(|service| service.id).collect();
