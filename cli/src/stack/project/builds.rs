@@ -95,7 +95,8 @@ impl<'p> ProjectImages<'p> {
         Ok(())
     }
 
-    /// Gives the services with the key `build` their images. Services with equal builds share one.
+    /// Builds the image of each service with the key `build`, pushes it to the cluster, and writes it into the spec.
+    /// Services with equal builds share one image.
     pub(crate) async fn build(
         &mut self,
         stack: &mut Stack,
@@ -234,7 +235,7 @@ impl<'p> ProjectImages<'p> {
             Some(_) | None => {}
         }
 
-        let stored = self.export_unless_known(builder, name, id, platform).await?;
+        let stored = self.push_unless_stored(builder, name, id, platform).await?;
         self.pushed.insert(key, stored.clone());
         Ok(stored)
     }
@@ -247,7 +248,7 @@ impl<'p> ProjectImages<'p> {
     }
 
     /// Pushes the local image `id` to the cluster. The slow export is skipped if the cluster has its content already.
-    async fn export_unless_known(
+    async fn push_unless_stored(
         &mut self,
         builder: Builder,
         name: String,
@@ -257,7 +258,8 @@ impl<'p> ProjectImages<'p> {
         let saved_images = SavedImages::of_user();
         let known = match saved_images.as_ref().and_then(|saved| saved.blobs(&id, &platform)) {
             Some(blobs) => self.with_blobs(&name, &blobs),
-            // A deployer can push the same configuration with other layers.
+            // Without a record of the layers, only an admin's image is trusted to match: a deployer can push the same
+            // configuration with other layers.
             None => self.known(&name, &id).filter(|image| image.is_from_admin),
         };
 

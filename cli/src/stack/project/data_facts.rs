@@ -55,7 +55,8 @@ impl LocalData {
         found
     }
 
-    /// Fails in a copy of the folder of a stopped project, because the user may mean either of the two.
+    /// Fails if the project is stopped and the command runs in a copy of its folder, data included. The user may then mean
+    /// either the original data or the copy.
     pub(super) fn check_not_copied(&self, tasks: &[Task]) -> Result<(), Error> {
         if tasks.iter().any(is_running) {
             return Ok(());
@@ -64,9 +65,10 @@ impl LocalData {
         for (key, place) in &self.places {
             let Some(used_folder) = place.project_folder(key) else { continue };
 
-            // This is the used folder itself, even if it has moved.
+            // The folder that the project uses is no copy, even if it has moved.
             let identity = &self.origin.folder_identity;
-            if !identity.is_empty() && place.folder_identity == *identity {
+            let is_used_folder = !identity.is_empty() && place.folder_identity == *identity;
+            if is_used_folder {
                 continue;
             }
 
@@ -87,7 +89,8 @@ impl LocalData {
         Ok(())
     }
 
-    /// Returns the facts for the leader, except those about images.
+    /// Returns what the leader needs to protect the data of a project: where it is deployed from, how it got its name, and
+    /// what the flags permit. `record` is from the last deployment. The caller adds the facts about images.
     pub(super) fn into_facts(
         self,
         stack: &Stack,

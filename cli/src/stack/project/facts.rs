@@ -51,6 +51,8 @@ pub(super) struct FactSources<'s> {
 }
 
 impl FactSources<'_> {
+    /// Collects what the leader cannot see in the specs: the flags of the command, and for each service what the files of
+    /// this machine mean for it, such as a reason to replace its tasks.
     pub(super) async fn collect(
         &self,
         client: &mut Client,
@@ -74,7 +76,8 @@ impl FactSources<'_> {
             if let Some(deployed) = deployed {
                 facts.set_requested(self.requested_cause(&wanted.spec, deployed, &tasks, findings));
             }
-            if self.local_sources(name).is_some() {
+            let mounts_local_sources = self.local_sources(name).is_some();
+            if mounts_local_sources {
                 facts.files = mounted_files::read(&wanted.spec, self.stack);
             }
             if self.options.renewed.contains(name) {
@@ -99,7 +102,8 @@ impl FactSources<'_> {
         Some(direct.read_only_sources.iter().map(PathBuf::from).collect())
     }
 
-    /// Returns the reason for new tasks that a flag or the files of this machine give.
+    /// Returns why a flag or the files of this machine require new tasks for a deployed service, or `NoReplacement`. The
+    /// check for replaced folders may add to `findings`.
     fn requested_cause(
         &self,
         wanted: &ServiceSpec,

@@ -22,8 +22,10 @@ use crate::logs;
 const LINES_MAX: u32 = 15;
 const SERVICES_WITH_LINES_MAX: usize = 3;
 
-/// Adds the findings about the `tasks` of a stack, which are sorted with the newest first. Its deployment has changed the
-/// services `before`, and began at `since`, in nanoseconds of the leader's clock.
+/// Adds a finding for each service that has failed in a deployment, the first few with the last log lines of a task.
+///
+/// `tasks` are sorted with the newest first. `before` has the changed services as they were before the deployment, which
+/// began at `since`, in nanoseconds of the leader's clock.
 pub(crate) async fn examine_failures(
     client: &mut Client,
     services: &[Service],
@@ -54,20 +56,22 @@ pub(crate) async fn examine_failures(
 
     let added = findings[first_failure_index..].iter_mut();
     for (finding, task) in added.zip(failed_tasks).take(SERVICES_WITH_LINES_MAX) {
-        // A task that has never started has no log.
-        if state(task) < TaskState::Starting || state(task) == TaskState::Rejected {
-            continue;
-        }
+        Box::pin(add_last_lines(client, task, finding)).await;
+    }
+}
 
-        let Ok(lines) = logs::last_lines(client, &task.id, LINES_MAX).await else {
-            continue;
-        };
-        finding.details = lines;
-        if finding.remedy.is_empty() {
-            let has_lines = !finding.details.is_empty();
-            finding.message +=
-                if has_lines { "; its last lines:" } else { "; it has printed nothing" };
-        }
+/// Adds the last log lines of a failed task to the finding about it, if its log can be read.
+async fn add_last_lines(client: &mut Client, task: &Task, finding: &mut Finding) {
+    // A task that has never started has no log.
+    if state(task) < TaskState::Starting || state(task) == TaskState::Rejected {
+        return;
+    }
+
+    let Ok(lines) = logs::last_lines(client, &task.id, LINES_MAX).await else { return };
+    finding.details = lines;
+    if finding.remedy.is_empty() {
+        let has_lines = !finding.details.is_empty();
+        finding.message += if has_lines { "; its last lines:" } else { "; it has printed nothing" };
     }
 }
 
@@ -93,8 +97,8 @@ fn taken_name(task: &Task) -> Option<Finding> {
     Some(FindingCode::NameTaken.of_service(service_name(task), remark))
 }
 
-/// Returns the task that best shows what has gone wrong with a service. `tasks` are its new or restarted ones,
-/// the newest first.
+/// Returns the task that best shows what has gone wrong with a service, and the finding about it. `tasks` are its new or
+/// restarted ones, the newest first. `earlier` is the service before the deployment.
 fn failure_of<'t>(
     service: &Service,
     earlier: Option<&Service>,
@@ -103,14 +107,14 @@ fn failure_of<'t>(
     // The first failure is the cause of later ones.
     let first_failed =
         tasks.iter().rfind(|task| state(task) == TaskState::Failed || task.first_crash().is_some());
-    let is_held_up = |task: &Task| {
+    let is_blocked = |task: &Task| {
         let condition = TaskCondition::of(task);
         let has_obstacle = matches!(condition, TaskCondition::Unready(_))
             || condition.is_held_by(ObstacleKind::Preparation);
         is_wanted(task) && has_obstacle
     };
     let rejected = tasks.iter().find(|task| state(task) == TaskState::Rejected);
-    let task = first_failed.or(rejected).or_else(|| tasks.iter().find(|task| is_held_up(task)))?;
+    let task = first_failed.or(rejected).or_else(|| tasks.iter().find(|task| is_blocked(task)))?;
 
     let name = service_name(task);
     let serving = tasks.iter().find(|task| TaskCondition::of(task).is_serving());

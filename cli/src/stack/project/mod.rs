@@ -81,7 +81,8 @@ pub(super) fn check_reading(stack: &Stack, running: &[Service]) -> Result<(), Er
     )))
 }
 
-/// Rewrites the specs of a project. A dry run builds, and sends nothing.
+/// Prepares the deployment of a project: plans its mounts, builds and pushes its images and folders, rewrites its specs to
+/// use them, and collects the facts for the leader. A dry run builds, and sends nothing.
 pub(super) async fn prepare(
     client: &mut Client,
     stack: &mut Stack,
@@ -116,19 +117,19 @@ pub(super) async fn prepare(
 
     let mut images = ProjectImages::new(client, &pusher, options.manner.dry_run);
     images.build_as_asked(stack, running, options).await?;
-    Box::pin(images.find_named(stack, deployed, options)).await?;
-    Box::pin(images.find_mounted(stack, running, options.image_resolution())).await?;
+    Box::pin(images.assign_named_images(stack, deployed, options)).await?;
+    Box::pin(images.assign_mounted_images(stack, running, options.image_resolution())).await?;
     sent_folders.send(&mut images, stack, &plan, running).await?;
     if options.is_for_run {
         let runs = objects::runs_of(images.client, running).await?;
-        sent_folders
-            .check_unmounted(&objects::tasks(images.client, &[running, &runs].concat()).await?)?;
+        let tasks_with_runs = objects::tasks(images.client, &[running, &runs].concat()).await?;
+        sent_folders.check_unmounted(&tasks_with_runs)?;
     }
     findings.append(&mut images.findings);
 
     let mut image_volumes = ImageVolumes::default();
-    for stored in &images.used {
-        image_volumes.add_image(stored);
+    for image in &images.used {
+        image_volumes.add_image(image);
     }
     image_volumes.plan(client, stack, running).await?;
 

@@ -139,12 +139,13 @@ fn archive_of_file<W: Write>(file: &Path, output: W) -> io::Result<W> {
     archive.into_inner()
 }
 
-/// Reads a folder without packing it.
+/// Lists the entries of a folder with the hash of each file, and computes the digest of that listing.
 pub(super) fn content(folder: &Path) -> io::Result<FolderContent> {
     let mut entries = Vec::new();
     walk(folder, &[], |entry| {
         let name =
             entry.name.strip_prefix(FILL_FOLDER).unwrap_or(&entry.name).as_os_str().as_bytes();
+        // The listing has no entry for the folder itself.
         if name.is_empty() {
             return Ok(());
         }
@@ -205,11 +206,14 @@ fn archive<W: Write>(
 
         let mut data = File::open(path)?.take(metadata.len());
         archive.append_data(&mut header, name, &mut data)?;
-        if data.limit() > 0 {
+        let has_shrunk = data.limit() > 0;
+        if has_shrunk {
             return Err(io::Error::other("it changed while it was being read; try again"));
         }
         Ok(())
     })?;
+
+    // Each mount point gets an empty folder, over which the live data is mounted.
     for folder in missing_folders(top, mount_points) {
         let mut header = Header::new_gnu();
         header.set_metadata_in_mode(&top.metadata()?, HeaderMode::Deterministic);

@@ -36,7 +36,8 @@ pub(super) fn add_secrets(
         let SecretFile { data, is_packed, file, private_path } = packed;
 
         let container = spec.container_mut().expect("every service of a stack has one");
-        // The node gives such a file to the user of the container, but cannot know of a later change of user.
+        // The node makes the container's user the owner of a file that not everyone may read. That does not help if the
+        // container starts as root and switches to another user.
         if container.user.is_empty()
             && let Some(path) = private_path
         {

@@ -167,11 +167,12 @@ pub(super) fn stop_first_note(spec: &ServiceSpec) -> Finding {
     FindingCode::StopFirst.of_service(spec.name(), statement)
 }
 
-/// Says for each volume of the image whether it binds the service, and whether it hides a part of another mount.
+/// Returns findings about the volumes that the image of a service declares at `paths`: what each means for the service,
+/// and whether it hides a part of another mount.
 pub(super) fn describe(spec: &ServiceSpec, paths: &[String]) -> Vec<Finding> {
     let name = spec.name();
 
-    // Such a hook has the volumes of its service, which are described there.
+    // A hook that shares the volumes of its service needs no findings: those of the service cover them.
     if spec.compose.as_ref().is_some_and(|compose| compose.hook_volumes.is_some()) {
         return Vec::new();
     }

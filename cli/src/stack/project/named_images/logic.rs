@@ -229,10 +229,11 @@ pub(super) fn choose<'c>(
             asks_registry: resolution != ImageResolution::Never,
             choice: ImageChoice::Deployed(pinned),
         },
+        // Without a build, here or in the cluster, the name means the image in the registry.
         (None, _) => as_named,
         // A failed look-up never replaces a registry's digest.
         (Some(_), DeployedImage::Registry { .. }) if follows_tag => as_named,
-        // A forgotten image on a laptop must not downgrade a service.
+        // A local build that is older than the deployed image must not downgrade the service.
         (Some(build), DeployedImage::Registry { since, .. }) if build.named_at < *since => {
             ImagePlan { asks_registry: false, choice: ImageChoice::NewerThanLocal }
         }
@@ -242,6 +243,7 @@ pub(super) fn choose<'c>(
         {
             as_named
         }
+        // In all other cases the local build is used, unless the tag is followed and the registry has it.
         (Some(build), _) => {
             ImagePlan { asks_registry: follows_tag, choice: ImageChoice::Local(build) }
         }

@@ -44,9 +44,9 @@ pub(super) struct Deployed<'d> {
 }
 
 impl ProjectImages<'_> {
-    /// Gives each service without a build the image of the cluster that its name stands for, if there is one. The
-    /// builds must be done.
-    pub(super) async fn find_named(
+    /// Writes into the spec of each service whose image has no digest the image that its name stands for. An image that
+    /// the project has built under that name comes first, so the builds must be done.
+    pub(super) async fn assign_named_images(
         &mut self,
         stack: &mut Stack,
         deployed: Deployed<'_>,
@@ -62,12 +62,6 @@ impl ProjectImages<'_> {
                 continue;
             }
 
-            let running = deployed.services.iter().find(|running| name(running) == spec.name());
-            // If this deployment corrects a mistyped tag, the image of the tasks that still serve counts as deployed.
-            let before_mistake =
-                running.and_then(|running| logic::before_mistake(running, spec, deployed.tasks));
-            let deployed_image =
-                DeployedImage::of(before_mistake.as_ref().or(running), spec, deployed.tasks);
             let resolution = match options.image_resolution() {
                 ImageResolution::Changed if stack.pulled_always.contains(spec.name()) => {
                     ImageResolution::Always
@@ -82,25 +76,48 @@ impl ProjectImages<'_> {
             };
 
             let local = local_images.get(&named);
-            if options.is_for_run
-                && resolution != ImageResolution::Always
-                && let Some(stored) = self.deployed_copy(local, &deployed_image)
-            {
-                self.assign(&stored, spec);
-                continue;
-            }
+            let assigning = self.assign_unbuilt_image(spec, local, deployed, resolution, options);
+            Box::pin(assigning).await.map_err(|error| service.place.diagnostic(error))?;
+        }
+        Ok(())
+    }
 
-            let found = self.find_one(spec, local, &deployed_image, resolution);
-            found.await.map_err(|error| service.place.diagnostic(error))?;
+    /// Writes the image into the spec of a service whose image name no build of this deployment has produced. `local` is
+    /// the image that this machine has under that name.
+    async fn assign_unbuilt_image(
+        &mut self,
+        spec: &mut ServiceSpec,
+        local: Option<&LocalImage>,
+        deployed: Deployed<'_>,
+        resolution: ImageResolution,
+        options: &DeployOptions,
+    ) -> Result<(), Error> {
+        let running = deployed.services.iter().find(|running| name(running) == spec.name());
+        // If this deployment corrects a mistyped tag, the image of the tasks that still serve counts as deployed.
+        let before_mistake =
+            running.and_then(|running| logic::before_mistake(running, spec, deployed.tasks));
+        let deployed_image =
+            DeployedImage::of(before_mistake.as_ref().or(running), spec, deployed.tasks);
+        let follows_tag = resolution == ImageResolution::Always;
 
-            // The corrected name keeps the digest of the serving tasks. A new look-up could find another digest.
-            let keeps_digest =
-                resolution != ImageResolution::Always && is_only_named(&service.spec);
-            if keeps_digest
-                && let Some(pinned) = before_mistake.as_ref().and_then(logic::pinned_image)
-            {
-                pinned.apply(&mut service.spec);
-            }
+        // `swarmctl run` reuses the deployed image if that was pushed from the local image.
+        if options.is_for_run
+            && !follows_tag
+            && let Some(stored) = self.deployed_copy(local, &deployed_image)
+        {
+            self.assign(&stored, spec);
+            return Ok(());
+        }
+
+        self.choose_and_assign(spec, local, &deployed_image, resolution).await?;
+
+        // The corrected name keeps the digest of the serving tasks. A new look-up could find another digest.
+        let still_lacks_digest = is_only_named(spec);
+        if still_lacks_digest
+            && !follows_tag
+            && let Some(pinned) = before_mistake.as_ref().and_then(logic::pinned_image)
+        {
+            pinned.apply(spec);
         }
         Ok(())
     }
@@ -117,8 +134,9 @@ impl ProjectImages<'_> {
         local?.was_pushed_as(stored).then(|| stored.clone())
     }
 
-    /// Gives one service its image: an admin's push unless the local build is newer, or else what `logic::choose` picks.
-    async fn find_one(
+    /// Chooses the image that the name in `spec` stands for, and writes it into `spec`. An image that an admin has pushed
+    /// under that name wins, unless the local build is newer. Otherwise [`logic::choose`] decides.
+    async fn choose_and_assign(
         &mut self,
         spec: &mut ServiceSpec,
         local: Option<&LocalImage>,
@@ -126,7 +144,7 @@ impl ProjectImages<'_> {
         resolution: ImageResolution,
     ) -> Result<(), Error> {
         let named = image(spec.task.as_ref()).to_owned();
-        let build = self.local_build(spec, local, deployed).await;
+        let build = self.usable_local_build(spec, local, deployed).await;
 
         let wanted = stored_name(&named);
         let is_pushed = |stored: &&StoredImage| {
@@ -150,12 +168,24 @@ impl ProjectImages<'_> {
                     let message = format!("cannot look up {named}: {error}");
                     self.findings.push(FindingCode::ImageUnresolved.about(spec.name(), message));
                 }
-                // Most names of local builds are in no registry.
+                // The failure is not reported, because most names of local builds are in no registry.
                 Err(_) => {}
             }
         }
 
+        Box::pin(self.apply_choice(choice, spec)).await
+    }
+
+    /// Writes the chosen image into `spec`, and tells the user about it. A local build is pushed first.
+    async fn apply_choice(
+        &mut self,
+        choice: ImageChoice<'_>,
+        spec: &mut ServiceSpec,
+    ) -> Result<(), Error> {
+        let named = image(spec.task.as_ref()).to_owned();
+
         match choice {
+            // The spec keeps the name, which is resolved later like that of any other service.
             ImageChoice::AsNamed => {}
             ImageChoice::NewerThanLocal => {
                 let statement = format!(
@@ -174,8 +204,12 @@ impl ProjectImages<'_> {
                 let statement = format!("uses the local image {named}");
                 self.findings.push(FindingCode::ImageSource.of_service(spec.name(), statement));
                 let platform = build.platform.clone();
-                let pushed =
-                    self.push_local(Builder::Docker, wanted.name, build.id.clone(), platform);
+                let pushed = self.push_local(
+                    Builder::Docker,
+                    stored_name(&named).name,
+                    build.id.clone(),
+                    platform,
+                );
                 let stored = pushed.await?;
                 self.assign(&stored, spec);
             }
@@ -183,8 +217,9 @@ impl ProjectImages<'_> {
         Ok(())
     }
 
-    /// Returns the local image if it is from no registry, and a node can run it.
-    async fn local_build<'l>(
+    /// Returns the local image if the nodes cannot pull it from a registry, and it is for their platform. A build for
+    /// another platform is reported as a finding.
+    async fn usable_local_build<'l>(
         &mut self,
         spec: &ServiceSpec,
         local: Option<&'l LocalImage>,
@@ -222,6 +257,7 @@ impl ProjectImages<'_> {
         spec: &ServiceSpec,
         deployed: &DeployedImage,
     ) -> bool {
+        // The service is deployed with this digest from the registry already.
         if deployed.has_digest_of(pinned) {
             return false;
         }
@@ -231,9 +267,11 @@ impl ProjectImages<'_> {
         }
 
         match self.client.resolve_image(pinned, pinning::credentials(spec)).await {
+            // The registry has the image, so the nodes can pull it.
             Ok(_) => return false,
             // The registry answers, so it has deleted the image if it ever had it.
             Err(error) if is_absence(&error) => return true,
+            // The registry gives no clear answer, so the records of the local engine decide below.
             Err(_) => {}
         }
 

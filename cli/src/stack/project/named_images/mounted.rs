@@ -21,8 +21,9 @@ use crate::{
 };
 
 impl ProjectImages<'_> {
-    /// Replaces each name that stands for a build or a local image by that image in the cluster.
-    pub(crate) async fn find_mounted(
+    /// Rewrites the image mounts of each service: a name that stands for a build or a local image is replaced by that
+    /// image in the cluster. The facts of the service record the name as written.
+    pub(crate) async fn assign_mounted_images(
         &mut self,
         stack: &mut Stack,
         running: &[Service],
@@ -30,11 +31,12 @@ impl ProjectImages<'_> {
     ) -> Result<(), Error> {
         for service in &mut stack.services {
             let in_files = service.spec.clone();
-            let Some(named) = in_files.container() else { continue };
+            let Some(as_written) = in_files.container() else { continue };
             let Some(container) = service.spec.container_mut() else { continue };
 
+            // All image mounts are removed, and added again with their resolved images.
             container.remove_option(IMAGE_MOUNT);
-            for mount in named.image_mounts() {
+            for mount in as_written.image_mounts() {
                 let deployed = deployed_image(running, &in_files, mount);
                 let search =
                     self.reference_for(mount.image, in_files.clone(), &deployed, resolution);
@@ -44,7 +46,7 @@ impl ProjectImages<'_> {
                     .map_err(Error::Failed)?;
             }
 
-            for mount in named.image_mounts() {
+            for mount in as_written.image_mounts() {
                 service.spec.edit_facts(|facts| {
                     facts.mounted_images.insert(mount.target.to_owned(), mount.image.to_owned());
                 });
@@ -74,7 +76,7 @@ impl ProjectImages<'_> {
         // The credentials of the service may be those of another registry.
         container.pull_options = None;
 
-        self.find_one(&mut spec, local.as_ref(), deployed, resolution).await?;
+        self.choose_and_assign(&mut spec, local.as_ref(), deployed, resolution).await?;
         Ok(image(spec.task.as_ref()).to_owned())
     }
 }

@@ -62,6 +62,29 @@ enum Verdict<'c> {
     Keep,
 }
 
+/// The image from which the services that mount a volume fill it.
+enum FillImage {
+    /// Every service gets this image.
+    Chosen(String),
+    /// The folder is not sent, so the services keep the images with which they are deployed.
+    AsDeployed,
+}
+
+impl FillImage {
+    /// Returns the image for one service; `None` if that service does not fill the volume.
+    fn of_service<'i>(&'i self, service: &str, deployed: &'i DeployedImages) -> Option<&'i String> {
+        if let Self::Chosen(image) = self {
+            return Some(image);
+        }
+
+        let Some(own_image) = deployed.get(service) else {
+            // A new service gets the image of the deployed services that mount the volume.
+            return deployed.values().flatten().next();
+        };
+        own_image.as_ref()
+    }
+}
+
 impl SentFolders {
     /// Fails if `--overwrite` names a folder that is not sent.
     pub(super) fn new(plan: &Preparation, options: &DeployOptions) -> Result<Self, Error> {
@@ -107,33 +130,43 @@ impl SentFolders {
                 project: &project,
                 settings: &stack.data,
             };
-            // A single file is data, so only a new volume needs it.
-            let choice = if Path::new(&folder.source).is_file() && deployed.is_empty() {
-                Some(target.push(images).await?)
+            let is_new_file = Path::new(&folder.source).is_file() && deployed.is_empty();
+            let fill = if is_new_file {
+                // A single file is data, so only a new volume needs it.
+                FillImage::Chosen(target.push(images).await?)
             } else {
-                self.choose_image(images, target).await?
+                // In all other cases, the volume may have content already that must be compared first.
+                self.compare_and_push(images, target).await?
             };
 
             for spec in users {
-                let deployed_image = deployed.get(spec.name());
-                let image = match (&choice, deployed_image) {
-                    (Some(chosen), _) => Some(chosen),
-                    (None, Some(kept)) => kept.as_ref(),
-                    // A new service gets the image of the deployed services that mount the volume.
-                    (None, None) => deployed.values().flatten().next(),
-                };
-                let Some(image) = image else { continue };
-
-                let is_spec_unchanged = deployed_image == Some(&choice);
-                if self.sent.contains_key(&folder.key) && is_spec_unchanged {
-                    self.services_without_new_image.insert(spec.name().to_owned());
-                }
-                let container = spec.container_mut().expect("it mounts the volume");
-                container
-                    .add_instruction(Instruction::FillVolume { volume, image })
-                    .map_err(Error::Failed)?;
+                self.add_fill_instruction(spec, folder, &fill, &deployed)?;
             }
         }
+        Ok(())
+    }
+
+    /// Tells a service from which image to fill the volume of a folder. If the folder was sent and the service has that
+    /// image already, its spec does not change, so the service is recorded as needing new tasks.
+    fn add_fill_instruction(
+        &mut self,
+        spec: &mut ServiceSpec,
+        folder: &FolderUpload,
+        fill: &FillImage,
+        deployed: &DeployedImages,
+    ) -> Result<(), Error> {
+        let Some(image) = fill.of_service(spec.name(), deployed) else { return Ok(()) };
+
+        let was_sent = matches!(fill, FillImage::Chosen(_)) && self.sent.contains_key(&folder.key);
+        let deployed_image = deployed.get(spec.name()).and_then(Option::as_ref);
+        if was_sent && deployed_image == Some(image) {
+            self.services_without_new_image.insert(spec.name().to_owned());
+        }
+
+        let container = spec.container_mut().expect("it mounts the volume");
+        container
+            .add_instruction(Instruction::FillVolume { volume: &folder.volume, image })
+            .map_err(Error::Failed)?;
         Ok(())
     }
 
@@ -184,12 +217,12 @@ impl SentFolders {
     }
 
     /// Compares a folder with the copies of its volume on the nodes, pushes it if a copy needs it, and records what the
-    /// nodes must be told. Returns the image that fills the volume; `None` if its services keep their images.
-    async fn choose_image(
+    /// nodes must be told. Returns the image that fills the volume.
+    async fn compare_and_push(
         &mut self,
         images: &mut ProjectImages<'_>,
         target: FolderTarget<'_>,
-    ) -> Result<Option<String>, Error> {
+    ) -> Result<FillImage, Error> {
         let FolderTarget { folder, deployed, .. } = target;
         let key = &folder.key;
         let overwrites = self.overwritten.contains(key);
@@ -198,7 +231,7 @@ impl SentFolders {
 
         let Some(content) = read_content(folder, may_stay_unsent, &mut images.findings).await?
         else {
-            return Ok(None);
+            return Ok(FillImage::AsDeployed);
         };
         let mut question = target.question(&content, overwrites)?;
         let copies = question.ask(images.client).await;
@@ -207,33 +240,31 @@ impl SentFolders {
             .map_err(|why| Error::Failed(format!("nothing was deployed, because {why}")))?;
         images.findings.extend(outcome::planned(key, &copies));
 
-        let deployed_images = deployed.values().flatten().cloned().collect();
-        let has_copy = |state: State| copies.iter().any(|copy| copy.state() == state);
-        let stays_empty = !content.has_files && has_copy(State::Current);
-        let would_empty_volume = !content.has_files && has_copy(State::Outdated);
-        let verdict = if !may_stay_unsent {
-            Verdict::Send
-        } else if stays_empty {
-            Verdict::Keep
+        let verdict = if may_stay_unsent {
+            judge_content(&content, &copies, deployed)
         } else {
-            judge(&copies, &deployed_images)
+            Verdict::Send
         };
+        let would_empty_volume = !content.has_files && has_copy(&copies, State::Outdated);
         let is_confirmed_later = verdict == Verdict::Send && self.confirms;
 
         if overwrites {
             images.findings.push(outcome::overwritten(key, &folder.volume));
         } else if would_empty_volume {
             images.findings.push(outcome::empty(key));
-            return Ok(None);
+            // An empty folder deletes the files of a volume only with `--overwrite`.
+            return Ok(FillImage::AsDeployed);
         } else if content.has_files && !is_confirmed_later {
+            // `confirm` will not ask about this folder, so the copies that lack it are reported now.
             images.findings.extend(outcome::unsent(key, &copies));
         }
 
+        // Only the comparison above previews `--overwrite`. The permission itself comes from the leader.
         question.request.overwrites = false;
         let mut announcement = question.request.clone();
-        let image = match verdict {
-            Verdict::Keep => None,
-            Verdict::Unchanged(image) => Some(image.to_owned()),
+        let fill = match verdict {
+            Verdict::Keep => FillImage::AsDeployed,
+            Verdict::Unchanged(image) => FillImage::Chosen(image.to_owned()),
             Verdict::Send => {
                 announcement.announced_image = target.push(images).await?;
 
@@ -241,15 +272,16 @@ impl SentFolders {
                     question.request.deployed_images = vec![announcement.announced_image.clone()];
                     self.sent.insert(key.clone(), question);
                 }
-                Some(announcement.announced_image.clone())
+                FillImage::Chosen(announcement.announced_image.clone())
             }
         };
 
-        // No node may overwrite files without knowing the declarations.
-        if copies.iter().any(|copy| overwrites || copy.failure.is_empty()) {
+        // No node may overwrite files without knowing the declarations, so `--overwrite` is announced despite failures.
+        let needs_announcement = |copy: &FolderComparison| overwrites || copy.failure.is_empty();
+        if copies.iter().any(needs_announcement) {
             self.add_announcement(announcement, overwrites);
         }
-        Ok(image)
+        Ok(fill)
     }
 
     fn add_announcement(&mut self, announcement: CompareFolderRequest, overwrites: bool) {
@@ -344,6 +376,25 @@ async fn read_content(
         }
         content => content.map(Some),
     }
+}
+
+fn has_copy(copies: &[FolderComparison], state: State) -> bool {
+    copies.iter().any(|copy| copy.state() == state)
+}
+
+/// Decides whether to send a folder that may stay unsent. An empty folder is not sent if a copy matches it already.
+fn judge_content<'c>(
+    content: &FolderContent,
+    copies: &'c [FolderComparison],
+    deployed: &DeployedImages,
+) -> Verdict<'c> {
+    let stays_empty = !content.has_files && has_copy(copies, State::Current);
+    if stays_empty {
+        return Verdict::Keep;
+    }
+
+    let deployed_images = deployed.values().flatten().cloned().collect();
+    judge(copies, &deployed_images)
 }
 
 /// Decides about a folder that deployed services mount.

@@ -23,7 +23,8 @@ pub(super) fn check_uncontested(key: &str, copies: &[FolderComparison]) -> Resul
     Ok(())
 }
 
-/// Names the files that a merge replaces or deletes, and the local changes that it leaves out.
+/// Returns findings about the merge that each node plans for its copy of the folder `key`: the files that it replaces or
+/// deletes, the local changes that it leaves out, and the ignored files that it keeps.
 pub(super) fn planned(key: &str, copies: &[FolderComparison]) -> Vec<Finding> {
     let mut findings = Vec::new();
 

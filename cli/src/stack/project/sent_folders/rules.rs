@@ -18,7 +18,8 @@ const IGNORE_FILE: &str = ".gitignore";
 /// The folders of installed packages. These bring many ignore files, which say nothing about the project.
 const PACKAGE_FOLDERS: [&str; 3] = ["node_modules", "site-packages", "vendor"];
 
-/// Returns the rules for a folder with this listing, in the project whose files are in `project`.
+/// Returns what the nodes need to tell data from sources in a sent folder: its `.gitignore` files, and the paths that the
+/// compose files declare as either. `project` is the project's folder. Fails if the rules are too large to send.
 pub(super) fn collect(
     folder: &FolderUpload,
     listing: &FolderListing,
@@ -26,8 +27,9 @@ pub(super) fn collect(
     settings: &DataSettings,
 ) -> Result<FolderRules, Error> {
     let source = Path::new(&folder.source);
-    let repository = origin::repository(source);
-    let checkout = repository.unwrap_or(if source.starts_with(project) { project } else { source });
+    // Outside a Git repository, the project's folder counts as the checkout, or else the sent folder itself.
+    let fallback = if source.starts_with(project) { project } else { source };
+    let checkout = origin::repository(source).unwrap_or(fallback);
     let path_in_checkout = source.strip_prefix(checkout).expect("it is an ancestor");
 
     let mut rules = FolderRules {
