@@ -107,7 +107,8 @@ pub(super) async fn run(
     Ok(ended)
 }
 
-/// Has the leader store a command or its next part, and follows that to its end.
+/// Submits a command to the leader, shows its progress, and returns it once it has ended. For a large project, the
+/// leader stores only the next part of the command, and the result has `is_partial` set.
 async fn run_part(
     client: &mut Client,
     request: &CommandRequest,
@@ -120,7 +121,7 @@ async fn run_part(
         Err(error) => return Err(explain_refusal(client, error).await),
     };
 
-    // A leader of release 0.6 that continues the command drops this field.
+    // The flag is read from the first answer, because a leader of release 0.6 that continues the command drops it.
     let is_partial = stored.is_partial;
     if is_partial {
         text::report_line(

@@ -88,6 +88,7 @@ enum ConfigFormat {
 }
 
 impl ShowConfig {
+    /// Loads and checks the compose files, and prints the project or the part of it that the flags select.
     pub(crate) fn run(&self, files: &ProjectFiles) -> Result<(), Error> {
         // `--hash` selects services too, and its value `*` means all of them.
         let hashed = self.part.hash.iter().filter(|key| *key != "*");
@@ -113,6 +114,7 @@ impl ShowConfig {
         }
         let mut page = self.page(&project);
 
+        // Values with unresolved variables cannot be checked. The list of images needs the checked stack in any case.
         let is_checked = !self.no_consistency && !options.keeps_variables;
         if is_checked || self.part.images {
             let name = project.name().expect("a project has a name").to_owned();
@@ -123,8 +125,10 @@ impl ShowConfig {
             }
         }
 
+        if self.quiet {
+            return Ok(());
+        }
         match &self.output {
-            _ if self.quiet => Ok(()),
             Some(path) => fs::write(path, page.as_bytes()).map_err(|error| {
                 Error::Failed(format!("cannot write {}: {error}", path.display()))
             }),

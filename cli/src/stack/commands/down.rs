@@ -80,7 +80,8 @@ pub(crate) struct RemoveStopped {
     volumes: bool,
 }
 
-/// Removes the services that are stopped or have ended. Their networks and named volumes stay.
+/// Removes the services that are stopped or have ended, and with `--stop` the running ones too. Asks first, unless
+/// `--force` is given. Their networks and named volumes stay.
 pub(super) async fn remove_stopped(
     flags: RemoveStopped,
     files: ProjectFiles,
@@ -162,12 +163,14 @@ pub(super) async fn run(
     let with_orphans = flags.remove_orphans || files.has_switch("COMPOSE_REMOVE_ORPHANS");
     let selection = RemovalScope { files: &files, keys: &flags.services.keys, with_orphans };
     let part = selection.selected_part(&project, &record, &mut findings)?;
-    let removed = part.clone().unwrap_or_else(|| project.services.clone());
+    let (scope, removed) = match &part {
+        Some(selected) => (Scope::NamedServices, selected.clone()),
+        None => (Scope::WholeProject, project.services.clone()),
+    };
 
     let images =
         flags.rmi.map(|kind| image_names(kind, &files, &flags.services.keys)).transpose()?;
 
-    let scope = if part.is_some() { Scope::NamedServices } else { Scope::WholeProject };
     let verb = RemoveVerb { scope: scope.into(), ends_runs: with_orphans, ..Default::default() };
     let mut request = request::for_services(&project, &files, &removed, Verb::Remove(verb.clone()));
     request.manner = Some(flags.timeout.manner());
@@ -186,7 +189,11 @@ pub(super) async fn run(
     if scope == Scope::WholeProject && !has_found_objects {
         text::report_line(format!("Nothing found in stack: {}", project.name));
     }
-    images.as_ref().map_or(Ok(()), remove_local_images)
+
+    if let Some(images) = &images {
+        remove_local_images(images)?;
+    }
+    Ok(())
 }
 
 /// Returns the files that say which volumes belong to the project, or to a `part` of its services. Fails if they exist,

@@ -167,12 +167,14 @@ async fn await_first_task(project: &mut DeployedProject, service: &Service) -> R
             Some(TaskState::Starting) => {
                 starting_since.get_or_insert_with(Instant::now).elapsed() >= CONTAINER_START_TIME
             }
-            furthest => furthest >= Some(TaskState::Running),
+            Some(furthest) => furthest >= TaskState::Running,
+            None => false,
         };
         if has_started {
             return Ok(());
         }
 
+        // Without a rollout in progress, there is no new task to wait for.
         let stored = objects::stored_stack(&mut project.client, &project.name).await?;
         let revisions = stored.stack.unwrap_or_default().revisions;
         let newest_state = revisions.first().map(|newest| newest.state());

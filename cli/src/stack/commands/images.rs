@@ -117,7 +117,8 @@ impl BuildProject {
     }
 }
 
-/// Builds images, and pushes them to the cluster.
+/// Builds the images of the selected services, and pushes them to the cluster. With `--push`, it also pushes them to
+/// their registries.
 pub(super) async fn build(
     flags: BuildProject,
     files: ProjectFiles,
@@ -193,8 +194,8 @@ fn warn_of(failures: &[Error]) {
     text::findings::print_all(&FindingCode::ImageUnresolved.for_each_of(&texts));
 }
 
-/// Checks that the registries have the images, and has the next `up` follow their tags. A failed look-up does not stop
-/// the others.
+/// Looks up the images of the selected services in their registries, and records those services, so that the next `up`
+/// deploys what their tags point to then. Nothing is downloaded. A failed look-up does not stop the others.
 pub(super) async fn pull(
     flags: PullProject,
     files: ProjectFiles,
@@ -219,7 +220,8 @@ pub(super) async fn pull(
             .builds
             .values()
             .any(|build| stored_name(&build.value.image) == stored_name(named));
-        if is_built || is_host(named) || pinning::has_digest(spec) {
+        let has_no_tag_to_look_up = is_built || is_host(named) || pinning::has_digest(spec);
+        if has_no_tag_to_look_up {
             continue;
         }
 

@@ -94,7 +94,7 @@ impl Rollouts {
         if !unused.is_empty() {
             self.timers.insert(name.to_owned(), now.instant + content::UPLOAD_TIMEOUT);
         }
-        has_lost_all_services(view, &stack).then_some(StackWrite::Forget)
+        has_lost_all_services(view, &stack).then_some(StackWrite::RemoveStack)
     }
 
     pub(crate) fn follows_any(&self) -> bool {

@@ -88,7 +88,8 @@ fn write_one(
     rewrite_service(tx, step, &ValidService::checked_before(spec), UpdateKind::Completion, now)
 }
 
-/// Takes the routes of a step from their holders. The author must have the right to change these services too.
+/// Removes the routes that the service of `step` takes over from the services that have them now. The author must have
+/// the right to change those services too.
 pub(super) fn release_routes(
     tx: &mut Transaction,
     step: &RolloutStep,

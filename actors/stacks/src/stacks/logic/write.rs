@@ -31,13 +31,13 @@ pub(crate) enum StackWrite {
     /// Deals with one of the deferred orders of updates.
     SettleOrder,
     /// Deletes a stack whose services are all gone.
-    Forget,
+    RemoveStack,
     /// Deletes the unused part with this key.
     RemovePart(String),
 }
 
 impl StackWrite {
-    /// Makes this write for the stack `name`.
+    /// Makes this write for the stack `name`, and stores the changed stack. A step that fails ends the rollout.
     pub(crate) fn apply(
         self,
         tx: &mut Transaction,
@@ -48,8 +48,9 @@ impl StackWrite {
         let mut stack = tx.state::<Stack>(name).unwrap_or_default();
 
         match self {
+            // The two removals leave no changed stack to store.
             Self::RemovePart(key) => return tx.remove_state::<StackPart>(&key),
-            Self::Forget => return forget(tx, name),
+            Self::RemoveStack => return forget(tx, name),
             Self::Finish(end) => finish(tx, &mut stack, end, now),
             Self::Sweep { sweep, end } => {
                 if matches!(end, Some(RolloutEnd::Completed)) {
@@ -69,6 +70,7 @@ impl StackWrite {
             Self::SettleOrder => deferred_order::settle_order(tx, &mut stack, now),
             Self::Advance { planner, due } => {
                 match advance(tx, &mut stack, &planner, &due, now, random) {
+                    // The rollout goes on, and its progress is stored below.
                     Ok(RoomForStack::Enough) => {}
                     // A large service has filled the transaction, so the stack with its progress is not stored. The
                     // next pass finds that service up to date, and records the progress then.

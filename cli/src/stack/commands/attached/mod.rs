@@ -90,6 +90,7 @@ impl Attachment {
         } else if flags.attach_dependencies || named.is_empty() {
             deployed.clone()
         } else {
+            // The dependencies of the named services are deployed too, but their output is not shown.
             names_where(&|service| named.contains(&service.key))
         };
 
@@ -127,6 +128,7 @@ impl Attachment {
         let stops_services = match end {
             Ok(WatchEnd::AllEnded) => false,
             Ok(WatchEnd::Aborted(_) | WatchEnd::Interrupted) => true,
+            // After an error, only a command that was asked to stop the services on an exit stops them.
             Err(_) => self.abort_rule != AbortRule::Never,
         };
         if stops_services {
@@ -152,7 +154,7 @@ impl Attachment {
         }
     }
 
-    /// Prints the output and names each exit, until one of them aborts the command or all containers have ended.
+    /// Prints the output and reports each exit, until one of them aborts the command or all containers have ended.
     async fn watch(
         &mut self,
         client: &mut Client,
@@ -183,16 +185,10 @@ impl Attachment {
                 return self.check_not_stopped(&snapshots).map(|()| WatchEnd::AllEnded);
             }
 
-            match snapshots.iter().find(|seen| lacks_node(seen)) {
+            let without_node = snapshots.iter().find(|seen| lacks_node(seen));
+            match without_node {
                 None => all_had_nodes_at = Instant::now(),
-                Some(_) if all_had_nodes_at.elapsed() < NODE_TIMEOUT => {}
-                Some(seen) => {
-                    let name = name(&seen.service);
-                    return Err(Error::Failed(format!(
-                        "service {name} has no node that is up: {} tells more",
-                        remedy::explain_service(name)
-                    )));
-                }
+                Some(seen) => check_node_timeout(&seen.service, all_had_nodes_at)?,
             }
             self.output.during(sleep(POLL_INTERVAL)).await;
         }
@@ -272,6 +268,7 @@ impl Attachment {
             return Ok(code);
         }
 
+        // The chosen service has no result of its own. Unless another container has aborted the command, it never ran.
         let service = services.iter().find(|service| name(service) == chosen);
         let (Some(service), Some(aborting_code)) = (service, aborting_code) else {
             return Err(Error::Failed(format!("{chosen} has not run, and so has no exit code")));
@@ -288,6 +285,19 @@ impl Attachment {
             code => Ok(code),
         }
     }
+}
+
+/// Fails if `service`, which lacks a node that is up, has waited for one for [`NODE_TIMEOUT`].
+fn check_node_timeout(service: &Service, waiting_since: Instant) -> Result<(), Error> {
+    if waiting_since.elapsed() < NODE_TIMEOUT {
+        return Ok(());
+    }
+
+    let name = name(service);
+    Err(Error::Failed(format!(
+        "service {name} has no node that is up: {} tells more",
+        remedy::explain_service(name)
+    )))
 }
 
 async fn observe_all(

@@ -35,7 +35,8 @@ pub(super) fn pack(source: &Path, name: &Path) -> io::Result<File> {
     archive.into_inner()
 }
 
-/// Gives the top of an archive the path `target`. A folder is merged into an existing one.
+/// Unpacks a tar archive, so that its first entry, a file or a folder, ends up at the path `target`. A folder is merged
+/// into an existing one. An empty archive changes nothing.
 ///
 /// A container decides on the content, so it is unpacked in an empty folder, and no link is followed afterwards.
 pub(super) fn unpack(mut file: File, target: &Path, owners: Owners) -> io::Result<()> {

@@ -77,6 +77,8 @@ pub(super) async fn run(
 }
 
 impl CopyFiles {
+    /// Copies `path` from a container of the service `key` to the local destination, or as a tar archive to the standard
+    /// output. The container of a service that has ended can be read too.
     async fn copy_out(
         &self,
         mut project: DeployedProject,
@@ -90,9 +92,12 @@ impl CopyFiles {
         let client = &mut project.client;
         check_nodes(client, std::slice::from_ref(&task)).await?;
 
-        let link_target =
-            examine(client, &task, path).await?.link_target.filter(|_| self.follow_link);
-        let read = Operation::ReadPath(link_target.unwrap_or(path.to_owned()));
+        let link_target = examine(client, &task, path).await?.link_target;
+        let source = match link_target {
+            Some(target) if self.follow_link => target,
+            Some(_) | None => path.to_owned(),
+        };
+        let read = Operation::ReadPath(source);
         let mut file = scratch_file()?;
         transfer(client, &task, read, &mut io::empty(), &mut file).await?;
         file.rewind()?;

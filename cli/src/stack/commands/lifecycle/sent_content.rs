@@ -24,8 +24,8 @@ use crate::stack::{
 };
 use crate::{stack::project::is_last_checkout, text};
 
-/// Sends the files of the services that mount sent files, if the compose files are here. Returns what was sent, by the
-/// full names of the services.
+/// Sends local files to the cluster again, for those of `services` that mount a copy of them. Sends nothing unless the
+/// compose files are here and made the last deployment. Returns what was sent, by the full names of the services.
 pub(super) async fn send(
     project: &mut DeployedProject,
     files: &ProjectFiles,
@@ -36,7 +36,8 @@ pub(super) async fn send(
         return Ok(BTreeMap::new());
     }
 
-    let mut stack = files.stack_for(&keys, |_| Ok(())).map_err(|error| with_way_out(&error))?;
+    let mut stack =
+        files.stack_for(&keys, |_| Ok(())).map_err(|error| with_restart_remedy(&error))?;
     if !is_from_last_checkout(project, &stack).await? {
         let message =
             "no files are sent, because the project was last deployed from another checkout";
@@ -47,6 +48,7 @@ pub(super) async fn send(
         return Ok(BTreeMap::new());
     }
 
+    // Staging is limited to the mounted files of these services: no secrets, configs, builds or look-ups of images.
     stack.retain(|service| keys.contains(&service.key));
     stack.secrets = Default::default();
     stack.configs = Default::default();
@@ -61,7 +63,7 @@ pub(super) async fn send(
     let staged = Box::pin(stage(&mut project.client, stack, &options)).await;
 
     let mut sent = BTreeMap::new();
-    for spec in staged.map_err(|error| with_way_out(&error))? {
+    for spec in staged.map_err(|error| with_restart_remedy(&error))? {
         let Some(container) = spec.container() else { continue };
         sent.insert(spec.name().to_owned(), content_of(container));
 
@@ -146,7 +148,8 @@ async fn keys_with_sent_content(
     Ok(keys.filter(|key| project.defined_keys.contains(key)).collect())
 }
 
-fn with_way_out(error: &Error) -> Error {
+/// Adds to an error how to restart without sending files.
+fn with_restart_remedy(error: &Error) -> Error {
     Error::Failed(format!(
         "{error}; to restart without sending files, use `swarmctl service update --force NAME`"
     ))

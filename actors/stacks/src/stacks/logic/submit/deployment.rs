@@ -32,7 +32,7 @@ use super::{Submission, provenance, stored_or_empty};
 use crate::{
     control::Error,
     stacks::logic::{
-        cluster_snapshot, content, data_record, data_snapshot, observe, reruns, revisions, rights,
+        cluster_snapshot, content, data_snapshot, observe, reruns, revisions, rights,
         rights::AuthorRights,
     },
 };
@@ -50,7 +50,8 @@ const FACTS_BYTES_MAX: usize = 128 << 10;
 const RESTRICTIONS_BYTES_MAX: usize = 128 << 10;
 
 impl Submission {
-    /// Checks a deployment, and prepares a revision with its specs. `places` replace the stored ones.
+    /// Checks a deployment, and prepares a revision with its specs. If `places` is given, it replaces the
+    /// stored record of where the mounts of the project are.
     pub(super) fn of_specs(
         view: &View,
         mut request: DeployStackRequest,
@@ -81,61 +82,57 @@ impl Submission {
         submission.plan =
             Plan::of_deployment(request, &cluster).map_err(Error::FailedPrecondition)?;
         check_stored_facts(&submission.plan)?;
-        if data_record::is_kept(view, &stack.name, submission.plan.planner.specs().iter()) {
-            data_record::check_limits(view, &stack.name, &submission.plan.data.record)?;
-        }
+        submission.check_data_limits(view)?;
 
         let running = cluster.running;
-        let steps = submission.plan.planned_steps.clone();
-        let mut services = mem::take(&mut submission.plan.services);
-
-        // The revision also has the services that it leaves alone, so that a rollback can restore
-        // one that is pruned later.
-        let left_alone = steps.iter().filter(|step| step.action() == Action::Leave);
-        services.extend(left_alone.map(|step| as_deployed(&running[&step.name])));
-
+        let services = take_revision_services(&mut submission.plan, &running);
         let mut content = StackContent { services, payload_ids };
+
+        // `swarmctl run` deploys only a part of the project, so the revision keeps the secrets and configs of the last one.
         if is_for_run
             && let Some(newest) = stack.revisions.first()
             && let Ok(earlier) = content::load(view, &stack.name, newest)
         {
             content.payload_ids = earlier.payload_ids;
         }
-        submission.prepare_contents(view, &stack, &running, &content, random)?;
+
+        // Running services that no revision describes first get one of their own, as a target for rollbacks.
+        let newest = stack.revisions.first();
+        let newest_content =
+            newest.and_then(|newest| content::load(view, &stack.name, newest).ok());
+        let has_revision_of_running =
+            newest_content.as_ref().is_some_and(|old| !is_redeployed(view, &stack, old));
+        if !running.is_empty() && !has_revision_of_running {
+            submission.adopt(&running, random)?;
+        }
+        submission.set_kind_and_content(newest.zip(newest_content.as_ref()), &content, random)?;
         submission.revision.commit = commit;
 
-        unsupported_beyond(steps.len(), SERVICES_MAX, "services in a revision")?;
-        let record_bytes = submission.restrictions.as_ref().map_or(0, Message::encoded_len);
-        unsupported_beyond(record_bytes, RESTRICTIONS_BYTES_MAX, "bytes about restrictions")?;
+        submission.check_revision_limits()?;
         check_stack_count(view, &stack)?;
         Ok(submission)
     }
 
-    /// Prepares the parts to store for `content`, or reuses the parts of the newest revision if its content is equal.
-    /// If the running services were deployed without a revision, they first get a revision of their own, as a target
-    /// for rollbacks.
-    fn prepare_contents(
+    /// Fails if the revision has too many services, or too large a record of restrictions.
+    fn check_revision_limits(&self) -> Result<(), Error> {
+        unsupported_beyond(self.plan.planned_steps.len(), SERVICES_MAX, "services in a revision")?;
+
+        let record_bytes = self.restrictions.as_ref().map_or(0, Message::encoded_len);
+        unsupported_beyond(record_bytes, RESTRICTIONS_BYTES_MAX, "bytes about restrictions")
+    }
+
+    /// Gives the revision its `content`, and marks it as a rerun of the `newest` stored revision or as a new release.
+    /// Content that equals the newest is shared instead of stored again.
+    fn set_kind_and_content(
         &mut self,
-        view: &View,
-        stack: &Stack,
-        running: &Running,
+        newest: Option<(&StackRevision, &StackContent)>,
         content: &StackContent,
         random: &mut impl RngCore,
     ) -> Result<(), Error> {
-        let newest = stack.revisions.first();
-        let newest_content =
-            newest.and_then(|newest| content::load(view, &stack.name, newest).ok());
-
-        let is_described =
-            newest_content.as_ref().is_some_and(|old| !is_redeployed(view, stack, old));
-        if !running.is_empty() && !is_described {
-            self.adopt(running, random)?;
-        }
-
         let can_share = |stored: &StackContent| {
             reruns::is_same_content(stored, content) && reruns::has_planned_places(stored, content)
         };
-        let content_id = match newest.zip(newest_content.as_ref()) {
+        let content_id = match newest {
             Some((newest, stored)) if can_share(stored) => {
                 self.revision.set_kind(RevisionKind::Rerun);
                 revisions::share_content(newest, &mut self.revision);
@@ -308,6 +305,16 @@ fn resolve_settings(
         settings::resolve(before, spec, client).map_err(Error::invalid)?;
     }
     Ok(())
+}
+
+/// Takes the services to deploy out of `plan`, and adds the running services that the plan leaves alone. A revision
+/// has those too, so that a rollback can restore one that is pruned later.
+fn take_revision_services(plan: &mut Plan, running: &Running) -> Vec<StackService> {
+    let mut services = mem::take(&mut plan.services);
+
+    let left_alone = plan.planned_steps.iter().filter(|step| step.action() == Action::Leave);
+    services.extend(left_alone.map(|step| as_deployed(&running[&step.name])));
+    services
 }
 
 /// Returns a running service as an entry of a revision. Its dependencies are not known.

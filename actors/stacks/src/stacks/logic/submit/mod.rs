@@ -64,7 +64,7 @@ pub struct Submission {
     layout: Layout,
     /// The places and homes that replace the stored ones, if they change.
     places: Option<ProjectRecord>,
-    /// The same for the record of restrictions.
+    /// The record of restrictions that replaces the stored one.
     restrictions: Option<StackRestrictions>,
     /// Part 0 of each new content, which is stored together with the revision.
     first_parts: Vec<KeyedPart>,
@@ -112,6 +112,14 @@ impl Submission {
         })
     }
 
+    /// Fails if the planned record of the project's data exceeds its limits. A plain stack has no such record.
+    fn check_data_limits(&self, view: &View) -> Result<(), Error> {
+        if data_record::is_kept(view, &self.name, self.plan.planner.specs().iter()) {
+            data_record::check_limits(view, &self.name, &self.plan.data.record)?;
+        }
+        Ok(())
+    }
+
     fn author(&self) -> RevisionAuthor {
         self.revision.author.clone().unwrap_or_default()
     }
@@ -132,7 +140,7 @@ impl Submission {
             return Ok(());
         }
 
-        // The plan of a project needs no upgraded cluster, because `restart` asks for one too.
+        // Only storing needs upgraded managers. Planning must work without them, because `restart` asks for a plan too.
         data_record::check_upgraded(tx, &self.name, self.plan.planner.specs().iter())?;
 
         // Another deployment may have been stored since this one was prepared.
@@ -159,10 +167,10 @@ impl Submission {
         changed_places::store(tx, &self.plan.planner, &steps, &self.author())?;
 
         let changes_services = steps.iter().any(is_change);
-        if changes_services
+        let needs_revision = changes_services
             || self.plan.chores.is_preparing
-            || !revisions::is_repetition(&stack, &self.revision)
-        {
+            || !revisions::is_repetition(&stack, &self.revision);
+        if needs_revision {
             self.add_revisions(tx, &mut stack, steps)?;
         }
         Ok(tx.put_state(&stack.name, &stack)?)
@@ -222,7 +230,8 @@ impl Submission {
         stack: &mut Stack,
         mut steps: Vec<RolloutStep>,
     ) -> Result<(), Error> {
-        // A revision that runs well after all becomes a target for rollbacks.
+        // The previous revision has not completed, but its services run well by now. Marking it as completed makes it
+        // a target for rollbacks.
         if let Some(newest) = stack.revisions.first_mut()
             && self.recovered == Some(newest.number)
         {
@@ -241,9 +250,10 @@ impl Submission {
         }
         last_written::carry_over(&stack.steps, &mut steps);
         stack.steps = steps;
-        stack.chores = Some(self.plan.chores).filter(|chores| *chores != RolloutChores::default());
+        let has_chores = self.plan.chores != RolloutChores::default();
+        stack.chores = has_chores.then_some(self.plan.chores);
 
-        // A client that is killed prints no findings, so `stack inspect` has the grave ones.
+        // A client that is killed prints no findings, so the dangerous ones are stored for `stack inspect`.
         self.plan.findings.retain(|finding| finding.severity() == Severity::Danger);
         stack.findings.clear();
         chores::add_findings(stack, self.plan.findings);

@@ -73,7 +73,8 @@ impl Submission {
         Self::of_specs(view, request, None, author, client, now, random)
     }
 
-    /// The same for a project, whose mounts were `prepared` on this view.
+    /// Checks the deployment of a project, and prepares its revision. `prepared` says where the mounts of the project
+    /// are placed, and must come from the same `view`.
     pub fn project_deployment(
         view: &View,
         mut request: DeployStackRequest,
@@ -87,8 +88,9 @@ impl Submission {
         let stack = stored_or_empty(view, &request.name);
         let ticket = request.ticket.clone().unwrap_or_default();
 
-        // The request is repeated after a lost answer, and `commit` will ignore it. It has changed the record itself, so a
-        // new plan may refuse it. That plan only supplies the warnings that the client has missed.
+        // The client has repeated a stored request after a lost answer, and `commit` will ignore it. It is planned again
+        // only for the warnings that the client has missed. That plan may fail, because the first attempt has changed the
+        // stored places, so its error is ignored.
         if is_stored(&stack, &ticket) {
             let mut repeated = Self::new(view, &stack, Some(ticket), author.clone(), now)?;
             if let Ok(planned) = Self::deployment(view, request, author, client, now, random) {

@@ -52,9 +52,7 @@ impl Submission {
 
         // A rollback only returns to volumes, so it makes the project the owner of none.
         submission.plan.data.record.own_volumes = cluster.data.record.own_volumes;
-        if data_record::is_kept(view, &stack.name, submission.plan.planner.specs().iter()) {
-            data_record::check_limits(view, &stack.name, &submission.plan.data.record)?;
-        }
+        submission.check_data_limits(view)?;
 
         submission.revision.set_kind(RevisionKind::Rollback);
         submission.revision.options = request.options;
