@@ -41,11 +41,12 @@ fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
 }
 
 impl MountPlanner<'_> {
-    /// Replaces the bind mounts of a service, and ties it to its home if it has one.
+    /// Adds a service to the plan: chooses and records its home, which is the node that it must run on, replaces its
+    /// bind mounts, and pins its spec to the home if it has one. Fails if the home or a mount cannot work.
     pub(super) fn add_service(&mut self, spec: &mut ServiceSpec) -> Result<(), String> {
         spec.set_places(ServicePlaces::default());
         if !self.may_need_home(spec) {
-            self.forget_home_of_own_pin(spec);
+            self.remove_home_pinned_by_user(spec);
             return Ok(());
         }
 
@@ -58,7 +59,10 @@ impl MountPlanner<'_> {
         self.plan.record.homes.insert(name.clone(), home.clone().unwrap_or_default());
         if self.is_local(home.as_deref()) {
             self.note_followed_sources(spec);
-            if spec.bind_mounts().any(|mount| self.sources.key(mount).starts_with("./")) {
+
+            let uses_project_folder =
+                spec.bind_mounts().any(|mount| self.sources.key(mount).starts_with("./"));
+            if uses_project_folder {
                 self.plan.record.folder = self.project.path.display().to_string();
             }
         }
@@ -120,8 +124,8 @@ impl MountPlanner<'_> {
         Ok(())
     }
 
-    /// Forgets the former home of a service whose user now pins it there, because that pin would count as generated.
-    fn forget_home_of_own_pin(&mut self, spec: &ServiceSpec) {
+    /// Removes the recorded home of a service whose user now pins it there, because that pin would count as generated.
+    fn remove_home_pinned_by_user(&mut self, spec: &ServiceSpec) {
         let homes = &mut self.plan.record.homes;
         let Some(former_home) = homes.get(spec.name()) else { return };
 
@@ -236,6 +240,8 @@ impl MountPlanner<'_> {
         let key = self.sources.key(mount);
         let file = &self.project.sources[&mount.source];
         let is_writable = self.sources.is_writable(mount);
+
+        // The tasks run where the source is, so they mount it directly.
         if self.is_local(home) || self.sources.is_of_node(mount) {
             // A link such as `current` may later lead to another release, and data must not follow it.
             let holds_project_data = is_writable && !self.sources.is_of_node(mount);
@@ -250,13 +256,12 @@ impl MountPlanner<'_> {
 
         // The tasks run on another machine, so data becomes a volume, and all else is sent as a secret.
         let may_be_absent = mount.bind_options.is_some_and(|options| options.createmountpoint);
+        let is_data_file = is_writable && file.declaration() == Declaration::Data;
         match file.kind() {
             Kind::Absent if may_be_absent => Ok(Replacement::Volume(MountPlace::default())),
             Kind::Absent => Err(format!("{key} does not exist: create it")),
             Kind::Folder if is_writable => Ok(Replacement::Volume(MountPlace::default())),
-            Kind::File | Kind::LargeFile
-                if is_writable && file.declaration() == Declaration::Data =>
-            {
+            Kind::File | Kind::LargeFile if is_data_file => {
                 Ok(Replacement::Volume(MountPlace { is_file: true, ..Default::default() }))
             }
             Kind::Folder | Kind::File | Kind::LargeFile => Ok(Replacement::Secret),
@@ -307,7 +312,7 @@ impl MountPlanner<'_> {
         [&mount.source, resolved].into_iter().any(|source| Path::new(source) == Path::new(path))
     }
 
-    /// Mounts a path of a node, and tells the user if that path may not have the files that they expect.
+    /// Adds a bind mount of `path`, a path of a node, to a spec in place of `mount`.
     fn mount_path(
         &mut self,
         mount: Mount,
@@ -315,11 +320,23 @@ impl MountPlanner<'_> {
         spec: &mut ServiceSpec,
         home: Option<&str>,
     ) {
-        let name = spec.name();
-        let key = self.sources.key(&mount);
+        self.warn_of_unexpected_files(&mount, &path, spec.name(), home);
+        container(spec).mounts.push(Mount { source: path, ..mount });
+    }
 
-        let is_on_this_machine = self.is_local(home) || self.sources.is_of_node(&mount);
-        if !is_on_this_machine || !self.is_source_of(&mount, &path) {
+    /// Tells the user if the `path` that a service gets for `mount` may not have the files that they expect.
+    fn warn_of_unexpected_files(
+        &mut self,
+        mount: &Mount,
+        path: &str,
+        name: &str,
+        home: Option<&str>,
+    ) {
+        let key = self.sources.key(mount);
+
+        let is_on_this_machine = self.is_local(home) || self.sources.is_of_node(mount);
+        let is_requested_path = is_on_this_machine && self.is_source_of(mount, path);
+        if !is_requested_path {
             let node = home.map_or("its nodes".to_owned(), |home| self.node_name(home));
             let advice = if mount.readonly { "" } else { "if no task writes to it, add :ro; " };
             let statement =
@@ -335,7 +352,7 @@ impl MountPlanner<'_> {
 
         // Another project may have moved its data from this path into a volume.
         let is_original =
-            |moved: &&ProjectPath| home == Some(&moved.node_id) && moved.provides(&path);
+            |moved: &&ProjectPath| home == Some(&moved.node_id) && moved.provides(path);
         if let Some(moved) = self.cluster.project.moved_paths.iter().find(is_original) {
             let statement = format!(
                 "{key} is outdated, because the project {} has moved that data to volume {}",
@@ -345,11 +362,10 @@ impl MountPlanner<'_> {
             let finding = FindingCode::MountElsewhere.of_service(name, statement);
             self.findings.push(finding.with_remedy("mount that volume as an external one"));
         }
-
-        container(spec).mounts.push(Mount { source: path, ..mount });
     }
 
     /// Replaces a bind mount by its volume, or by a part of an outer folder's volume, and plans the upload that fills it.
+    /// Tells the user which volume that is, and whether local changes no longer reach it.
     fn mount_volume(
         &mut self,
         mount: Mount,
@@ -358,6 +374,7 @@ impl MountPlanner<'_> {
     ) -> Result<(), String> {
         let own_key = self.sources.key(&mount);
         let is_part = !place.part_of.is_empty();
+        // The volume is named after the outer folder if the mount is only a part of that.
         let key = if is_part { &place.part_of } else { own_key };
         let volume = volume_of(self.project.stack, key);
 
@@ -376,6 +393,7 @@ impl MountPlanner<'_> {
             self.parts.insert(mount.source.clone());
         }
 
+        // An outer folder that no service mounts any more has no source to upload.
         let source = self.sources.with_key(key);
         if let Some(source) = source {
             let upload = FolderUpload {

@@ -101,7 +101,8 @@ impl MountPlanner<'_> {
         self.network_groups.iter().find(is_member).map(Vec::as_slice)
     }
 
-    /// Returns the node for services that share a network. Fails if their data is on different nodes.
+    /// Returns the node for services that share a network. A node to which a member is already tied comes first.
+    /// Fails if the members are tied to different nodes, or if no node suits them all.
     pub(super) fn home_of_group(&self, group: &[ServiceSpec]) -> Result<String, String> {
         let mut homes = BTreeSet::new();
         for member in group {
@@ -122,6 +123,7 @@ impl MountPlanner<'_> {
             return self.home_for_engine_networks(member);
         }
 
+        // Nothing ties the group to a node, so the local node is preferred among those that suit every member.
         let suits_all = |node: &&Node| {
             group.iter().all(|member| node.fitness_for(member) == Fitness::StartsNow)
         };

@@ -18,7 +18,8 @@ use rollout::{
     plan::{ClusterFacts, wanted_specs},
 };
 
-/// Returns the chores that the facts of a request ask for.
+/// Returns what a request asks the leader to do beside writing specs, such as emptying ("renewing") volumes. Adds a
+/// finding for each emptied volume, and fails if its service cannot be stopped for that.
 pub(super) fn plan(
     request: &DeployStackRequest,
     cluster: &ClusterFacts<'_>,
@@ -38,6 +39,7 @@ pub(super) fn plan(
         if let Some(order) = &facts.deferred_order {
             chores.deferred_orders.push(DeferredOrder { service: service.clone(), ..*order });
         }
+
         let mut volumes = facts.renewed_volumes.clone();
         volumes.retain(|volume| !is_of_earlier_service(&volume.name, &service, cluster));
         if volumes.is_empty() {
@@ -52,6 +54,7 @@ pub(super) fn plan(
         chores.renewals.push(VolumeRenewal { service, volumes });
     }
 
+    // Volumes are emptied and overwritten in a phase of preparation, before the specs are written.
     chores.is_preparing = !chores.renewals.is_empty() || !chores.overwrites.is_empty();
     Ok(chores)
 }

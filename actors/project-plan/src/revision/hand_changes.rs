@@ -49,8 +49,8 @@ pub(super) fn undone(
     Some(finding.with_remedy("to keep a change, put it into the compose file"))
 }
 
-/// Returns the settings that only users change. Moves, restarts and the autoscaler change pins, the sources of mounts and
-/// secrets, and replicas.
+/// Returns the settings of a spec that only users change. It leaves out node pins, the sources of mounts, secrets and
+/// the number of replicas, because moves, restarts and the autoscaler change those too.
 fn settings_of(spec: &ServiceSpec) -> NamedSettings {
     let spec = canonical(spec);
     let mut settings = NamedSettings::new();
@@ -60,6 +60,7 @@ fn settings_of(spec: &ServiceSpec) -> NamedSettings {
     }
     for port in spec.ports() {
         let name = format!("the port {}:{}", port.published_port, port.target_port);
+        // Ports with the same numbers, such as one for TCP and one for UDP, count as one setting.
         settings.entry(name).or_default().push_str(&format!("{port:?}"));
     }
 

@@ -40,7 +40,11 @@ pub(super) fn stop_writers(
             let finding = FindingCode::SecondWriter
                 .of_service(name, "its pre_start hooks run while its old tasks use the data");
             findings.push(finding.with_remedy("if that is unsafe, stop the service before `up`"));
-        } else if chores.renewals.iter().all(|renewal| renewal.service != name) {
+            continue;
+        }
+
+        let is_stopped_anyway = chores.renewals.iter().any(|renewal| renewal.service == name);
+        if !is_stopped_anyway {
             // A renewal stops its service, even without a volume to empty.
             chores.renewals.push(VolumeRenewal { service: name.to_owned(), volumes: Vec::new() });
             chores.is_preparing = true;

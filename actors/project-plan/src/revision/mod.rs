@@ -77,7 +77,7 @@ impl Plan {
 
         // The specs are final once the replacements are planned. The later steps only read them.
         let mounted_files = mounted_files::updated_record(&facts, cluster, &mut findings);
-        let mut causes = replacements::plan(
+        let mut causes = replacements::force_where_needed(
             &mut request.services,
             &facts,
             &mounted_files,
@@ -89,6 +89,7 @@ impl Plan {
         findings.extend(hooks::stop_writers(&wanted, cluster, &mut chores, &mut causes));
         findings.extend(advice(&wanted, &facts, cluster));
 
+        // A harm is a finding that stops the deployment unless the request accepts it.
         let data_facts = facts.data.unwrap_or_default();
         findings.extend(harms_of_specs(&wanted, &data_facts, cluster));
         let staying = staying_services(&request, &data_facts, cluster);

@@ -17,7 +17,8 @@ use rollout::{object::task::is_wanted, plan::ClusterFacts};
 /// The recorded time of a file that is not known to have had another content.
 const NEVER_EDITED: i64 = 0;
 
-/// Returns the record with the files of a deployment. The files of other deployed services stay as they are.
+/// Returns the new record of mounted files: each file that the client reports, with the time of its last edit, and the
+/// recorded files of the other deployed services. Warns of a file without a record that may have been edited.
 pub(super) fn updated_record(
     facts: &ProjectFacts,
     cluster: &ClusterFacts<'_>,
@@ -40,8 +41,9 @@ pub(super) fn updated_record(
 
             file.changed_unix_nanos = match recorded.get(&(service, &file.target)) {
                 Some(known) if known.checksum == file.checksum => known.changed_unix_nanos,
-                // With a time in the future, every deployment would replace the tasks again.
+                // The content has changed. With a time in the future, every deployment would replace the tasks again.
                 Some(_) => file.changed_unix_nanos.min(cluster.unix_nanos),
+                // Without an earlier checksum, an edit can only be suspected.
                 None => {
                     findings.extend(possible_edit(&file, cluster));
                     NEVER_EDITED

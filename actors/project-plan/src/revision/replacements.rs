@@ -18,7 +18,7 @@ use super::mounted_files::has_older_task;
 
 /// Finds the deployed services that need new tasks for a cause outside their spec, such as an edited file, and returns
 /// the causes by service. Where all tasks must be replaced, it changes the spec to force that.
-pub(super) fn plan(
+pub(super) fn force_where_needed(
     services: &mut [StackService],
     facts: &ProjectFacts,
     mounted: &MountedFiles,
@@ -33,7 +33,8 @@ pub(super) fn plan(
         starting: BTreeSet::new(),
     };
 
-    // Each service comes after those on which its cause depends. Only a hook precedes its service.
+    // The cause of a service depends on services that precede it in the request. A hook is the exception: it precedes
+    // its service but depends on it, so the hooks are examined last.
     let mut specs = Vec::from_iter(services.iter_mut().filter_map(|service| service.spec.as_mut()));
     specs.sort_by_key(|spec| spec.hook_owner().is_some());
 
@@ -48,6 +49,7 @@ pub(super) fn plan(
             if let Some(obstacle) = obstacle(spec, cause, cluster) {
                 findings.push(obstacle);
             } else {
+                // Nothing prevents the new tasks. Only a cause that replaces all of them needs a changed spec.
                 if is_forced(cause) {
                     force_new_tasks(spec, deployed);
                 }
