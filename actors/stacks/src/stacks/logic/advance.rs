@@ -48,6 +48,7 @@ pub(super) fn advance(
         return Err(end);
     }
 
+    // The first revision is the newest, which is being rolled out.
     let revision = stack.revisions[0].clone();
     // The rights borrow a copy of the view, because the loop changes the transaction.
     let before = View::clone(tx);
@@ -96,7 +97,8 @@ struct Batch<'b> {
 }
 
 impl Batch<'_> {
-    /// Writes the service of a step if the author may change it, and then revives its tasks if the step asks for that.
+    /// Writes the service of a step, and then resumes its failed update or replaces its ended replicas if the step asks
+    /// for that. Fails if the author may not change the service.
     fn perform(
         &mut self,
         tx: &mut Transaction,
@@ -110,7 +112,8 @@ impl Batch<'_> {
         }
 
         let is_apply = matches!(operation, Operation::Apply(_));
-        if is_apply && !step.successor.is_empty() {
+        let passes_routes_to_successor = is_apply && !step.successor.is_empty();
+        if passes_routes_to_successor {
             hand_over(tx, stack, self.planner, &self.rights, step, self.now)?;
         } else if let Some(write) = ServiceWrite::needed(tx, stack, self.planner, operation) {
             if !self.reserve(tx, write.estimated_bytes(tx, step)) {
@@ -123,10 +126,14 @@ impl Batch<'_> {
             write.apply(tx, step, &self.revision, self.now, random)?;
         }
 
-        if is_apply && revive(tx, step, &self.revision, self.now, random)? == Revival::Unfinished {
-            return Ok(Progress::NeedsNextTransaction);
+        // An early release of ports starts no tasks.
+        if !is_apply {
+            return Ok(Progress::Done);
         }
-        Ok(Progress::Done)
+        match revive(tx, step, &self.revision, self.now, random)? {
+            Revival::Finished => Ok(Progress::Done),
+            Revival::Unfinished => Ok(Progress::NeedsNextTransaction),
+        }
     }
 
     /// Counts a write of this size. Returns false if it does not fit.

@@ -21,7 +21,8 @@ const SERVICES_MAX: usize = 64;
 /// How large these services can be together. They share a transaction with the revision.
 const BYTES_MAX: usize = 128 << 10;
 
-/// Gives the services that a rollout leaves as they are their planned places, if its author may change them.
+/// Writes the planned places, which are the facts of pins and mounts, into the services that a rollout does not update.
+/// Skips a service that the author may not change, or that exceeds the limits of one deployment.
 pub(super) fn store(
     tx: &mut Transaction,
     planner: &Planner,
@@ -41,7 +42,8 @@ pub(super) fn store(
             continue;
         };
         let Some(stored) = observe::service(tx, step) else { continue };
-        if stored.spec.places() == Some(places) || rights.check(planner, step).is_err() {
+        let is_up_to_date = stored.spec.places() == Some(places);
+        if is_up_to_date || rights.check(planner, step).is_err() {
             continue;
         }
 

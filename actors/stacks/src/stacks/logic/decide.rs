@@ -173,7 +173,8 @@ fn is_stale(stack: &Stack, revision: &StackRevision, now: PlanTime) -> bool {
 }
 
 impl FollowedRollout {
-    /// Loads the specs of a revision. Returns the end of its rollout if that cannot begin.
+    /// Begins to follow the rollout of a revision: loads its specs and, for a rollback, adapts them to the present
+    /// cluster. The error says how the rollout ends if it cannot begin.
     fn begin(
         view: &View,
         stack: &Stack,
@@ -194,6 +195,7 @@ impl FollowedRollout {
         if revision.kind() == RevisionKind::AutomaticRollback
             && let Some(failed) = stack.revisions.get(1)
         {
+            // The rollback must not lose the restrictions and volumes of the failed revision, which precedes it.
             let volumes = &revision.kept_volumes;
             restored_specs::keep_safe(view, &stack.name, failed, volumes, &mut content.services);
         }
@@ -352,11 +354,13 @@ impl FollowedRollout {
         let mut task_count = 0;
         let mut first_failure = None;
 
-        for step in stack.steps.iter().filter(|step| step.is_done) {
+        let written_steps = stack.steps.iter().filter(|step| step.is_done);
+        for step in written_steps {
             let name = &step.name;
             // The other members of its group wait for this service, so its failure must end the rollout.
             let is_member = self.planner.spec(name).and_then(group_of).is_some();
             let goal = goal(step, if is_member { Wait::All } else { until });
+
             let new_wait = || wait_for_step(step, goal);
             let wait = self.waits.entry(name.clone()).or_insert_with(new_wait);
             // The goal of an existing wait rises when the last service is written.

@@ -48,21 +48,33 @@ pub fn ticket(view: &View, now: Timestamp, random: &mut impl RngCore) -> Deploym
     }
 }
 
-/// Answers `Stacks/Get`, except for the ticket, which the caller adds. With `with_specs`, the answer has the specs of a
-/// revision and how the running services differ. Otherwise it has the record of the data, and an unknown stack is no error.
+/// Answers `Stacks/Get`, except for the ticket, which the caller adds.
 pub fn get(view: &View, request: &GetStackRequest) -> Result<GetStackResponse, Error> {
-    let name = &request.name;
-    if !request.with_specs {
-        return Ok(GetStackResponse {
-            stack: view.state(name),
-            places: view.project(name).unwrap_or_default().places,
-            restrictions: view.state(name),
-            data: view.project_data(name).map(Box::new),
-            is_being_removed: commands::is_being_removed(view, name),
-            ..Default::default()
-        });
+    if request.with_specs {
+        revision_with_differences(view, request)
+    } else {
+        Ok(stored_records(view, &request.name))
     }
+}
 
+/// Returns what the cluster records about a stack, without specs. An unknown stack has empty records.
+fn stored_records(view: &View, name: &str) -> GetStackResponse {
+    GetStackResponse {
+        stack: view.state(name),
+        places: view.project(name).unwrap_or_default().places,
+        restrictions: view.state(name),
+        data: view.project_data(name).map(Box::new),
+        is_being_removed: commands::is_being_removed(view, name),
+        ..Default::default()
+    }
+}
+
+/// Returns the specs of the requested revision, and how the running services differ. Fails for an unknown stack.
+fn revision_with_differences(
+    view: &View,
+    request: &GetStackRequest,
+) -> Result<GetStackResponse, Error> {
+    let name = &request.name;
     let stack = existing(view, name)?;
     let revision = match request.revision {
         NEWEST_REVISION => &stack.revisions[0],
@@ -70,7 +82,7 @@ pub fn get(view: &View, request: &GetStackRequest) -> Result<GetStackResponse, E
     };
     let content = content::load(view, name, revision)?;
 
-    // The differences are also the plan of a rollback.
+    // The differences also serve as the plan of a rollback, so they compare the specs that a rollback would write.
     let mut restorable = content.clone();
     restored_specs::adapt(view, &mut restorable);
 

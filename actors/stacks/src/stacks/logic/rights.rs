@@ -112,8 +112,9 @@ impl<'v> AuthorRights<'v> {
     }
 }
 
-/// Checks that an author may ask for the chores in the facts of a deployment, and drops what it must not report.
-pub(super) fn check_facts(
+/// Limits the facts of a deployment to what a deployer may send: removes its moved folders and mounted files, and fails
+/// if it asks for something that needs an admin. The facts of an admin stay as they are.
+pub(super) fn restrict_deployer_facts(
     view: &View,
     author: &RevisionAuthor,
     record: &ProjectData,
@@ -127,7 +128,8 @@ pub(super) fn check_facts(
         // A move would give an admin's rollback other paths of a node.
         data.moved_folders.clear();
 
-        if record.is_protected && data.protects == Some(false) {
+        let lifts_protection = record.is_protected && data.protects == Some(false);
+        if lifts_protection {
             let text = "Permission denied: a deployer cannot lift the protection: ask an admin";
             return Err(Error::PermissionDenied(text.to_owned()));
         }
@@ -198,7 +200,7 @@ pub(crate) fn check_places(
     }
 
     let stored = stored.unwrap_or_default();
-    if changes_bind_mounts(&stored, new) || forgets_admin_volume(view, &stored, new) {
+    if changes_bind_mounts(&stored, new) || drops_admin_volume(view, &stored, new) {
         let text = "Permission denied: a deployer cannot use bind mounts, or replace them: ask an \
                     admin";
         return Err(Error::PermissionDenied(text.to_owned()));
@@ -223,7 +225,7 @@ fn changes_bind_mounts(stored: &ProjectRecord, new: &ProjectRecord) -> bool {
 
 /// Whether `new` lacks or changes a path that a service of admins may mount. The next deployment could then replace the volume
 /// that stands for the path with a bind mount.
-fn forgets_admin_volume(view: &View, stored: &ProjectRecord, new: &ProjectRecord) -> bool {
+fn drops_admin_volume(view: &View, stored: &ProjectRecord, new: &ProjectRecord) -> bool {
     let mut volumes = stored.places.iter().filter(|(_, place)| place.is_volume());
     if volumes.all(|(key, place)| new.places.get(key) == Some(place)) {
         return false;

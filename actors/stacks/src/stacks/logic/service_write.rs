@@ -76,7 +76,8 @@ impl ServiceWrite {
         }
     }
 
-    /// Creates, updates or removes the service of a step, as the calls of the control API do.
+    /// Creates, updates or removes the service of a step, as the calls of the control API do. After an update, it
+    /// also corrects the previous spec or the restart counters if the cause of the step needs that.
     pub(super) fn apply(
         self,
         tx: &mut Transaction,
@@ -95,6 +96,7 @@ impl ServiceWrite {
         reserved_ids::reserve_for_hook(tx, valid.spec(), random)?;
 
         let Some(before) = observe::service(tx, step).cloned() else {
+            // The service is new. Its hook may have reserved an ID for it.
             let id = reserved_ids::take(tx, valid.spec(), random)?;
             return service::create(tx, id, &valid, now);
         };
@@ -108,7 +110,9 @@ impl ServiceWrite {
         )?;
 
         let cause = step.cause();
-        if matches!(cause, ReplaceCause::RenewedVolumes | ReplaceCause::StoppedForHooks) {
+        let was_stopped_by_rollout =
+            matches!(cause, ReplaceCause::RenewedVolumes | ReplaceCause::StoppedForHooks);
+        if was_stopped_by_rollout {
             undo_stop_in_previous_spec(tx, &step.service_id)?;
         }
         // As under Compose, a deployment starts the containers that have ended, and does not replace them.

@@ -208,7 +208,7 @@ fn admit_facts(
     let specs = request.services.iter().filter_map(|service| service.spec.as_ref());
     let names = BTreeSet::from_iter(specs.map(wire::ServiceSpec::name));
     facts.services.retain(|name, _| names.contains(name.as_str()));
-    rights::check_facts(view, author, &cluster.data.record, facts)?;
+    rights::restrict_deployer_facts(view, author, &cluster.data.record, facts)?;
 
     if facts.data.as_ref().is_some_and(|data| data.is_disposable) {
         make_disposable(view, author, &mut cluster.data)?;
