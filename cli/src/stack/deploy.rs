@@ -40,7 +40,7 @@ pub(super) async fn deploy(mut command: DeployStack, connection: &Connection) ->
     deploy_stack(stack, command.options, connection).await
 }
 
-/// Deploys a stack, and prints what has come of it.
+/// Deploys a stack, and prints the findings, also if the deployment fails.
 pub(super) async fn deploy_stack(
     stack: Stack,
     mut flags: DeployOptions,
@@ -49,16 +49,16 @@ pub(super) async fn deploy_stack(
     let mut report =
         Report { changes: None, findings: file_findings(&stack), is_verbose: flags.verbose };
 
-    let outcome = Box::pin(attempt(stack, &mut flags, connection, &mut report)).await;
+    let outcome = Box::pin(prepare_and_deploy(stack, &mut flags, connection, &mut report)).await;
     if outcome.is_ok() && flags.is_attached {
-        // The output and the exits of the containers follow.
+        // An attached `up` prints the output and the exit of each container next, so it needs no finding about them.
         report.findings.retain(|finding| finding.code != FindingCode::TaskFailed.name());
     }
 
     let has_failed_tasks = report.has_failed_tasks();
     let printed = report.print(flags.manner, outcome.is_ok());
 
-    // The last lines of a task would otherwise end the output, as if the deployment had failed.
+    // The findings quote the logs of failed tasks. Without a closing line, the deployment would seem to have failed.
     if outcome.is_ok() && has_failed_tasks {
         let has_waited = flags.manner.wait_unless_detached().is_some();
         text::report_line(if has_waited {
@@ -73,7 +73,8 @@ pub(super) async fn deploy_stack(
 }
 
 /// Deploys a stack. For a Compose project, its images and mounted files are first brought into the cluster.
-async fn attempt(
+/// Prints no findings: they are collected in `report` with the changes, so that the caller has them after an error too.
+async fn prepare_and_deploy(
     mut stack: Stack,
     flags: &mut DeployOptions,
     connection: &Connection,
@@ -111,7 +112,8 @@ async fn attempt(
     };
     let deployment = Deployment::new(&stack, flags, request, &prepared, report);
     let outcome = deployment.run(client).await;
-    if flags.manner.dry_run || report.changes.is_none() {
+    let was_refused_before_writing = report.changes.is_none();
+    if flags.manner.dry_run || was_refused_before_writing {
         return outcome.and(reading_check);
     }
 
@@ -123,6 +125,7 @@ async fn attempt(
         has_succeeded: outcome.is_ok(),
         has_waited,
     };
+    // This also runs after a failure, which its findings may explain.
     ended.examine(client, &mut prepared, &mut report.findings).await;
     outcome?;
 

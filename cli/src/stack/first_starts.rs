@@ -19,8 +19,8 @@ struct StartingService<'s> {
     wait: FirstStart,
 }
 
-/// Waits until the services of some written steps have started. Adds a warning for each that will start later, and fails if
-/// one cannot start.
+/// Waits until the services that the rollout `steps` have deployed have started their first containers. Adds a warning
+/// for each service that will start later, and fails if a service cannot start.
 pub(super) async fn await_all(
     client: &mut Client,
     steps: &[RolloutStep],
@@ -38,7 +38,12 @@ pub(super) async fn await_all(
         let mut pending = Vec::new();
 
         for mut service in starting {
-            let Some(status) = service.poll(client, began, findings).await? else { continue };
+            let Some(status) = service.poll(client, began, findings).await? else {
+                // The service has started, or a warning says that it will start later.
+                continue;
+            };
+
+            // There is one status line, which shows the first service that is still starting.
             if pending.is_empty() {
                 bars.draw_status(&format!("{}: {status}", service.step.name), began.elapsed());
             }

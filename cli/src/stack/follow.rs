@@ -103,14 +103,16 @@ impl RolloutView {
     /// are awaited with `--wait`, on a terminal, or to detect the failure that starts an automatic rollback.
     /// Otherwise, only the dependencies of other services are awaited.
     pub(super) fn new(stack: &str, manner: ApplyOptions, on_failure: OnFailure) -> Self {
-        // Only a flag ends the wait for dependencies; a missing terminal does not.
         let limit = manner.wait_unless_detached();
-        let wait = match limit {
-            None => Wait::Nothing,
-            Some(_) if on_failure == OnFailure::RollBack || manner.wait_here().is_some() => {
-                Wait::All
-            }
-            Some(_) => Wait::Dependencies,
+        let is_detached = limit.is_none();
+        let awaits_all = on_failure == OnFailure::RollBack || manner.wait_here().is_some();
+        let wait = if is_detached {
+            Wait::Nothing
+        } else if awaits_all {
+            Wait::All
+        } else {
+            // Even without a terminal, a service must not start before its dependencies.
+            Wait::Dependencies
         };
 
         Self {
@@ -182,7 +184,7 @@ impl RolloutView {
     }
 
     /// Follows a rollout until it has come as far as the flags say, or until the timeout or Ctrl-C.
-    /// Without a revision, this process writes the services of `plan` itself.
+    /// The leader executes a submitted `revision`. Without a revision, this process writes the services of `plan` itself.
     pub(super) async fn follow(
         &mut self,
         client: &mut Client,
@@ -205,11 +207,14 @@ impl RolloutView {
             outcome = rollout => WaitEnd::Finished(outcome),
         };
 
-        let has_succeeded = matches!(end, WaitEnd::Finished(Ok(()))) && self.failure.is_none();
+        let has_begun_rollback = self.failure.is_some();
+        let has_succeeded = matches!(end, WaitEnd::Finished(Ok(()))) && !has_begun_rollback;
         self.bars.finish(has_succeeded);
+        if has_succeeded {
+            return Ok(());
+        }
 
         let summary = match end {
-            _ if has_succeeded => return Ok(()),
             // It is the rollback that has completed, so the deployment has still failed.
             WaitEnd::Finished(Ok(())) => "completed".to_owned(),
             WaitEnd::Finished(Err(error)) => error.to_string(),

@@ -138,8 +138,9 @@ pub(crate) enum Command {
     },
 }
 
-/// Runs a command. Invalid files and flags are rejected before the client connects.
+/// Runs a subcommand of `swarmctl stack`. Invalid files and flags are rejected before the client connects.
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
+    // This future connects only when a subcommand awaits it.
     let client = connection.open();
     match command {
         Command::Config(files) => files.print(),
@@ -173,6 +174,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Services { stack, listing } => {
             let mut filters = output::services(&listing.output.filter)?;
             let mut client = client.await?;
+            // The IDs are not needed: the call fails with a helpful message if the stack has no services.
             objects::service_ids(&mut client, &stack).await?;
             filters.filters.labels.extend(objects::label(&stack));
             service::ls(&mut client, &listing, filters).await

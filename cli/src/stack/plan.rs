@@ -29,7 +29,8 @@ use super::{
 };
 use crate::annotations;
 
-/// Pins the images of a stack, and plans its deployment.
+/// Pins the images of a stack, and plans its deployment against the present objects of the cluster. Fails if the plan
+/// does not pass its checks, and adds its warnings to `findings`.
 pub(super) async fn plan(
     client: &mut Client,
     mut stack: Stack,
@@ -68,7 +69,8 @@ pub(super) async fn plan(
     Ok(plan)
 }
 
-/// Reads the versions of the secrets or configs that a stack names, and asks which of them have the data of its files.
+/// Returns the stored versions of the secrets or configs in `set`, and the IDs of the newest versions whose data equals
+/// that in the files. If a new version is needed, the result has all objects of that kind in the cluster.
 async fn present_payloads(
     client: &mut Client,
     kind: PayloadKind,
@@ -79,7 +81,7 @@ async fn present_payloads(
         present.objects.extend(client.payloads(kind, versions::filters(&external.value)).await?);
     }
 
-    let mut has_changes = false;
+    let mut needs_new_version = false;
     for spec in set.own.iter().map(|declared| &declared.value) {
         let name = annotations::name(spec.annotations.as_ref());
         let found = client.payloads(kind, versions::filters(name)).await?;
@@ -88,13 +90,14 @@ async fn present_payloads(
             Some(newest) if client.has_data(kind, newest, spec).await? => {
                 present.unchanged_ids.insert(newest.id.clone());
             }
-            Some(_) | None => has_changes = true,
+            // The data has changed, or the object does not exist yet.
+            Some(_) | None => needs_new_version = true,
         }
         present.objects.extend(found);
     }
 
     // The name of a new version must be unused in any letter case. The filters match case, so all objects are read.
-    if has_changes {
+    if needs_new_version {
         present.objects = client.payloads(kind, Filters::default()).await?;
     }
     Ok(present)

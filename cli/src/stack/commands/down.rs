@@ -19,8 +19,13 @@ use rollout::compare::named_image;
 use swarm_client::{Client, Error, object::service::name};
 
 use super::{
-    ServiceKeys, images::has_default_name, lifecycle::chosen_services, request,
-    scope::RemovalScope, stop_timeout::StopTimeout, target::DeployedProject,
+    ServiceKeys,
+    images::has_default_name,
+    lifecycle::chosen_services,
+    request,
+    scope::{RemovalScope, SelectedPart},
+    stop_timeout::StopTimeout,
+    target::DeployedProject,
 };
 use crate::{
     connection::Connection,
@@ -162,10 +167,9 @@ pub(super) async fn run(
 
     let with_orphans = flags.remove_orphans || files.has_switch("COMPOSE_REMOVE_ORPHANS");
     let selection = RemovalScope { files: &files, keys: &flags.services.keys, with_orphans };
-    let part = selection.selected_part(&project, &record, &mut findings)?;
-    let (scope, removed) = match &part {
-        Some(selected) => (Scope::NamedServices, selected.clone()),
-        None => (Scope::WholeProject, project.services.clone()),
+    let (scope, removed) = match selection.selected_part(&project, &record, &mut findings)? {
+        SelectedPart::WholeProject => (Scope::WholeProject, project.services.clone()),
+        SelectedPart::Services(services) => (Scope::NamedServices, services),
     };
 
     let images =
@@ -179,7 +183,8 @@ pub(super) async fn run(
     progress.show_findings(&findings);
 
     if flags.volumes {
-        request.files = files_for_volumes(&files, part.as_deref())?;
+        let part = (scope == Scope::NamedServices).then_some(removed.as_slice());
+        request.files = files_for_volumes(&files, part)?;
         add_volumes(&mut project.client, &mut request, verb, &progress, flags.yes).await?;
     }
 

@@ -107,6 +107,7 @@ pub(crate) struct ListProjects {
     format: ListFormat,
 }
 
+/// Prints the Compose projects of the cluster with their status. Projects that run nothing need `--all`.
 pub(super) async fn projects(flags: ListProjects, connection: &Connection) -> Result<(), Error> {
     let is_name =
         |text: &str| text.chars().all(|letter| letter.is_alphanumeric() || "-_".contains(letter));
@@ -132,6 +133,7 @@ pub(super) async fn projects(flags: ListProjects, connection: &Connection) -> Re
         } else if flags.all {
             format!("exited({})", services.len())
         } else {
+            // The project runs nothing, and only `--all` lists such projects.
             continue;
         };
 
@@ -172,6 +174,8 @@ pub(super) async fn images(
     flags.format.print(["ID", "Service", "Repository", "Tag"], &rows)
 }
 
+/// Prints the volumes that the selected services use, with a row for each node that has a copy. If no service is named,
+/// the unused volumes of the project are listed too.
 pub(super) async fn volumes(
     flags: ListOfServices,
     files: ProjectFiles,
@@ -194,12 +198,13 @@ pub(super) async fn volumes(
     listed.volumes.retain(|copy| {
         let is_used = mounted.contains(&copy.name)
             || tasks.iter().any(|task| copy.task_ids.contains(&task.id));
-        is_used || (keys.is_empty() && copy.labels.get(NAMESPACE_LABEL) == Some(&project.name))
+        let belongs_to_project = copy.labels.get(NAMESPACE_LABEL) == Some(&project.name);
+        is_used || (keys.is_empty() && belongs_to_project)
     });
 
     let nodes = client.volume_nodes(&[], &listed.volumes).await;
     let record = objects::stored_stack(client, &project.name).await?.data.unwrap_or_default();
-    let is_for_people = !flags.format.quiet && matches!(flags.format.format, Format::Table);
+    let is_full_table = !flags.format.quiet && matches!(flags.format.format, Format::Table);
     let notes = data_notes::of_project(&listed.volumes, &record);
 
     let rows = listed
@@ -208,7 +213,7 @@ pub(super) async fn volumes(
         .map(|copy| [copy.name, copy.driver, nodes.name(&copy.node_id).to_owned()]);
     flags.format.print(["Name", "Driver", "Node"], &Vec::from_iter(rows))?;
 
-    if is_for_people {
+    if is_full_table {
         text::findings::print_all(&notes);
     }
     Ok(())

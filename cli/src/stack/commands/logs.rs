@@ -28,6 +28,7 @@ pub(crate) struct ProjectLogs {
     flags: LogFlags,
 }
 
+/// Prints the logs of the selected services, or with `--index` only those of one replica of each service.
 pub(super) async fn run(
     command: ProjectLogs,
     files: ProjectFiles,
@@ -36,14 +37,8 @@ pub(super) async fn run(
     let ProjectLogs { services: ServiceKeys { mut keys }, index, mut flags } = command;
     let mut project = DeployedProject::open(&files, connection).await?;
 
-    // Compose reads `-n 20` as `--tail 20`. Here `-n` is short for --no-resolve, so 20 arrives as the key of a service.
-    // The first unknown key that is a valid tail becomes the tail, and --no-resolve is undone.
-    if connection.no_resolve
-        && let Some(position) =
-            keys.iter().position(|key| project.service(key).is_err() && flags.set_tail(key))
-    {
-        keys.remove(position);
-        project.client.resolve = true;
+    if connection.no_resolve {
+        read_short_tail_flag(&mut project, &mut keys, &mut flags);
     }
 
     let services = project.selected(&keys)?;
@@ -61,6 +56,29 @@ pub(super) async fn run(
         .await
 }
 
+/// Reads `-n 20` as `--tail 20`, as Compose does.
+///
+/// In `swarmctl`, `-n` is short for `--no-resolve`, so 20 arrives as the key of a service. The first key that names no
+/// service and is a valid tail moves from `keys` to `flags`, and `--no-resolve` is undone.
+fn read_short_tail_flag(
+    project: &mut DeployedProject,
+    keys: &mut Vec<String>,
+    flags: &mut LogFlags,
+) {
+    for (position, key) in keys.iter().enumerate() {
+        if project.service(key).is_ok() {
+            continue;
+        }
+
+        let is_tail = flags.set_tail(key);
+        if is_tail {
+            keys.remove(position);
+            project.client.resolve = true;
+            return;
+        }
+    }
+}
+
 /// Prints the logs of the selected services until they have all ended, including services that appear meanwhile.
 async fn print_services(
     mut project: DeployedProject,
@@ -71,17 +89,19 @@ async fn print_services(
         logs::of_services(&mut client, &ids, flags).await
     };
 
-    let mut shown = BTreeSet::new();
+    let mut ids_with_reader = BTreeSet::<String>::new();
     let mut readers = FuturesUnordered::new();
     loop {
+        // A project or a service that has been removed meanwhile is no error: it only needs no new reader.
         let mut new_ids =
             project.check_deployed().and_then(|()| project.service_ids(keys)).unwrap_or_default();
-        new_ids.retain(|id| shown.insert(id.clone()));
+        new_ids.retain(|id| !ids_with_reader.contains(id));
+        ids_with_reader.extend(new_ids.iter().cloned());
         if !new_ids.is_empty() {
             readers.push(print(project.client.clone(), new_ids));
         }
 
-        let discovery = async {
+        let refresh_services = async {
             sleep(DISCOVERY_INTERVAL).await;
             // The readers report a cluster that cannot be reached.
             if project.refresh().await.is_err() {
@@ -92,9 +112,11 @@ async fn print_services(
             biased;
             ended = readers.next() => match ended {
                 Some(outcome) => outcome?,
+                // The last reader has ended.
                 None => return Ok(()),
             },
-            () = discovery, if flags.follow => {}
+            // The next pass starts a reader for the services that the refresh has found.
+            () = refresh_services, if flags.follow => {}
         }
     }
 }

@@ -111,7 +111,7 @@ pub(crate) struct SelectedServices {
     services: ServiceKeys,
 }
 
-/// Runs a command. `files` are the flags that precede it.
+/// Runs a Compose command, such as `up`. `files` holds the flags before the command that select the project.
 pub(crate) async fn run_in_project(
     command: ProjectCommand,
     files: ProjectFiles,

@@ -49,7 +49,8 @@ pub(crate) struct ListTasks {
     options: PsOptions,
 }
 
-/// Lists the tasks of a project that should run, or those that the flags select.
+/// Lists the tasks of a project that should run, or those that the flags select. With `--services`, prints the keys of
+/// the services of these tasks instead.
 pub(super) async fn run(
     mut flags: ListTasks,
     files: ProjectFiles,
@@ -65,18 +66,19 @@ pub(super) async fn run(
     if flags.orphans == Some(false) {
         services.retain(|service| project.defined_keys.contains(project.key_of(service)));
     }
-    if flags.all && !flags.services {
+    let lists_tasks = !flags.services;
+    if flags.all && lists_tasks {
         services.extend(objects::runs_of(&mut project.client, &services).await?);
     }
 
-    if flags.options.is_plain_table() && !flags.services && has_docker_format() {
+    if flags.options.is_plain_table() && lists_tasks && has_docker_format() {
         let finding =
             FindingCode::IneffectiveFlag.general("psFormat in Docker's config.json is ignored");
         text::findings::print(&[finding.with_remedy("use --format")]);
     }
 
     let tasks = flags.tasks(&mut project.client, &services).await?;
-    if !flags.services {
+    if lists_tasks {
         return ps::print_tasks(&mut project.client, &flags.options, tasks).await;
     }
 

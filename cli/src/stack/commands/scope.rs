@@ -12,6 +12,12 @@ use swarm_client::{Error, object::service::name};
 use super::target::DeployedProject;
 use crate::stack::{files::ProjectFiles, objects, project::file_key};
 
+/// The part of a project that the user has selected for removal.
+pub(super) enum SelectedPart {
+    WholeProject,
+    Services(Vec<Service>),
+}
+
 /// What the command line says about the services to remove.
 pub(super) struct RemovalScope<'s> {
     pub(super) files: &'s ProjectFiles,
@@ -20,39 +26,45 @@ pub(super) struct RemovalScope<'s> {
 }
 
 impl RemovalScope<'_> {
-    /// Returns the services that the user has selected by keys, profiles or files; `None` for the whole project.
+    /// Returns the services that the user has selected by keys, profiles or files. Adds a finding for the services
+    /// that are kept because they belong to other profiles or files.
     pub(super) fn selected_part(
         &self,
         project: &DeployedProject,
         record: &ProjectData,
         findings: &mut Vec<Finding>,
-    ) -> Result<Option<Vec<Service>>, Error> {
+    ) -> Result<SelectedPart, Error> {
         if !self.keys.is_empty() {
-            return project.selected(self.keys).map(Some);
+            return project.selected(self.keys).map(SelectedPart::Services);
         }
 
         let Some(of_other_profiles) = self.files.services_of_other_profiles_if_known()? else {
             let message = "no compose file was found: --profile is ignored, and `down` applies to all services";
             findings.push(FindingCode::IneffectiveFlag.general(message));
-            return Ok(None);
+            return Ok(SelectedPart::WholeProject);
         };
         let of_other_files = self.services_of_other_files(project, record)?;
 
         let mut selected = project.services.clone();
-        for (others, names) in [("profiles", of_other_profiles), ("files", of_other_files)] {
-            let staying =
-                Vec::from_iter(selected.extract_if(.., |service| names.contains(name(service))));
+        for (source, names_to_keep) in [("profiles", of_other_profiles), ("files", of_other_files)]
+        {
+            let staying = Vec::from_iter(
+                selected.extract_if(.., |service| names_to_keep.contains(name(service))),
+            );
 
             if !staying.is_empty() {
                 let names = objects::listed(staying.iter().map(name).collect());
                 findings.push(
                     FindingCode::ServiceKept
-                        .general(format!("Keeping the services of other {others}: {names}")),
+                        .general(format!("Keeping the services of other {source}: {names}")),
                 );
             }
         }
 
-        Ok((selected.len() < project.services.len()).then_some(selected))
+        if selected.len() == project.services.len() {
+            return Ok(SelectedPart::WholeProject);
+        }
+        Ok(SelectedPart::Services(selected))
     }
 
     /// Returns the deployed services that the files of `-f` neither define, nor are known to have defined.

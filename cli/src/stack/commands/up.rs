@@ -168,7 +168,7 @@ pub(super) async fn create(
     Box::pin(run(UpProject { no_start: true, ..flags }, files, connection)).await
 }
 
-/// Deploys a project, or some of its services.
+/// Deploys a project, or some of its services. With flags that attach, then follows the output of the containers.
 pub(super) async fn run(
     mut flags: UpProject,
     files: ProjectFiles,
@@ -176,27 +176,29 @@ pub(super) async fn run(
 ) -> Result<(), Error> {
     let files = files.followed_by(flags.files.clone());
     let mut stack = flags.selected_stack(&files)?;
-    flags.complete_options(&stack, &files);
+    flags.complete_options(&files);
+    flags.mark_forced_replacements(&stack);
 
     if flags.no_recreate && !flags.no_start {
         // A service that is being removed must not count as deployed.
         let stored =
             command_runner::await_removal(&mut connection.open().await?, &stack.name).await?;
         objects::check_leader_release(&stored)?;
-        flags.start_deployed(&mut stack, &files, connection).await?;
+        flags.start_and_exclude_deployed(&mut stack, &files, connection).await?;
     }
 
-    let is_real = !flags.options.manner.dry_run;
+    let is_dry_run = flags.options.manner.dry_run;
     let mut attachment = None;
-    if is_real && flags.attach.is_set() {
+    if !is_dry_run && flags.attach.is_set() {
         let mut project = DeployedProject::open(&files, connection).await?;
         let named = &flags.services.keys;
         attachment = Some(Attachment::prepare(&flags.attach, &stack, named, &mut project).await?);
     }
 
-    let removes_runs = is_real && flags.options.prune == Some(true);
+    let removes_ended_runs = !is_dry_run && flags.options.prune == Some(true);
     let deployment = Box::pin(deploy_stack(stack, flags.options, connection));
-    if is_real && flags.timeout.is_set() {
+    if !is_dry_run && flags.timeout.is_set() {
+        // `--timeout` applies to the containers that this deployment stops.
         let mut project = DeployedProject::open(&files, connection).await?;
         with_manner(&mut project.client, &project.services, flags.timeout.manner(), deployment)
             .await?;
@@ -204,11 +206,11 @@ pub(super) async fn run(
         deployment.await?;
     }
 
-    if is_real && flags.no_start {
+    if !is_dry_run && flags.no_start {
         let message = "the containers of stopped services are created when those start";
         text::findings::print(&[FindingCode::UnlikeCompose.general(message)]);
     }
-    if removes_runs {
+    if removes_ended_runs {
         let mut project = DeployedProject::open(&files, connection).await?;
         project.remove_ended_runs(&project.services.clone()).await?;
     }
@@ -236,8 +238,8 @@ impl UpProject {
         Ok(stack)
     }
 
-    /// Adds the flags that `stack deploy` lacks to the options of the deployment.
-    fn complete_options(&mut self, stack: &Stack, files: &ProjectFiles) {
+    /// Copies the flags that only `up` has into `self.options`, which `up` shares with `stack deploy`.
+    fn complete_options(&mut self, files: &ProjectFiles) {
         let options = &mut self.options;
         options.is_named = files.has_project_name();
         options.is_disposable = self.disposable;
@@ -252,19 +254,27 @@ impl UpProject {
         if options.prune.is_none() && files.has_switch("COMPOSE_REMOVE_ORPHANS") {
             options.prune = Some(true);
         }
+
         if self.no_start {
             options.create = Some(CreateVerb { keeps_deployed: self.no_recreate });
             options.manner = options.manner.detached();
         } else if self.attach.is_set() {
+            // The command follows the containers instead of waiting for the rollout.
             options.is_attached = true;
             options.manner = options.manner.detached();
         } else if self.timeout.is_set() {
-            // The timeout lasts only as long as the command.
+            // `--timeout` is in effect only while the command runs, so the command waits for the rollout.
             options.manner = options.manner.waiting();
         }
+    }
 
+    /// Records in `self.options` which services of `stack` get new containers or new anonymous volumes, even if their
+    /// specs are unchanged.
+    fn mark_forced_replacements(&mut self, stack: &Stack) {
+        let options = &mut self.options;
         let keys = &self.services.keys;
         for service in &stack.services {
+            // A service that the command does not name is in the stack as a dependency.
             let is_named = keys.is_empty() || keys.contains(&service.key);
             let is_recreated =
                 if is_named { self.force_recreate } else { self.always_recreate_deps };
@@ -279,13 +289,14 @@ impl UpProject {
 
     /// Implements `--no-recreate`: starts and scales the services that are deployed already, without changing their specs
     /// otherwise. Removes them from `stack`, so that the deployment creates only the others.
-    async fn start_deployed(
+    async fn start_and_exclude_deployed(
         &self,
         stack: &mut Stack,
         files: &ProjectFiles,
         connection: &Connection,
     ) -> Result<(), Error> {
         let mut project = DeployedProject::open(files, connection).await?;
+        // A placeholder, which `run` creates for a service that is not deployed, must still be deployed.
         let find_deployed =
             |name: &str| project.named(name).filter(|deployed| !spec_of(deployed).is_placeholder());
 

@@ -47,6 +47,8 @@ pub(crate) struct AwaitServices {
     down_project: bool,
 }
 
+/// Waits until the containers of the named services have exited, and prints their exit codes. If any has failed, ends
+/// this process with the code of the last one that has.
 pub(super) async fn run(
     flags: AwaitServices,
     files: ProjectFiles,
@@ -60,7 +62,7 @@ pub(super) async fn run(
         awaited.extend(tasks_to_await(&mut project.client, service).await?);
     }
 
-    let mut failure = None;
+    let mut failure_code = None;
     for task in &awaited {
         let code = await_exit(&mut project.client, task).await?;
         text::print_line(format!(
@@ -69,14 +71,17 @@ pub(super) async fn run(
             service_name(task)
         ))?;
         if code != 0 {
-            failure = Some(code);
+            failure_code = Some(code);
         }
     }
 
     if flags.down_project {
         Box::pin(down::run(DownProject::default(), files, connection)).await?;
     }
-    failure.map_or(Ok(()), |code| process::exit(code))
+    if let Some(code) = failure_code {
+        process::exit(code);
+    }
+    Ok(())
 }
 
 /// Returns the task of each replica, once those of the present spec have started. `up --detach` does not wait for that.
@@ -106,7 +111,7 @@ async fn tasks_to_await(client: &mut Client, service: Service) -> Result<Vec<Tas
     Ok(tasks)
 }
 
-/// Returns the exit code of a container. A restart counts as an exit.
+/// Polls a task until its container has exited, and returns the exit code. A restart counts as an exit.
 async fn await_exit(client: &mut Client, awaited: &Task) -> Result<i32, Error> {
     let request = GetTaskRequest { task_id: awaited.id.clone() };
     let read = async |client: &mut Client| {
@@ -118,6 +123,7 @@ async fn await_exit(client: &mut Client, awaited: &Task) -> Result<i32, Error> {
     loop {
         let task = match client.until_answered(read).await {
             Err(error) if error.has_code(Code::NotFound) => {
+                // The task has been deleted since the last poll, so its final state is read from the change history.
                 deleted_task(client, &awaited.id, known_version).await?.ok_or(error)?
             }
             answer => answer?,

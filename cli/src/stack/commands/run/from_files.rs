@@ -35,7 +35,8 @@ use crate::{
     text,
 };
 
-/// Starts the dependencies of a service, and returns the spec that `up` would give it.
+/// Prepares a run of the service `key`: deploys what the run needs, and waits for the dependencies of the service.
+/// Returns the spec that `up` would give the service, with `further_mounts` added.
 pub(super) async fn prepare(
     project: &mut DeployedProject,
     key: &str,
@@ -48,13 +49,15 @@ pub(super) async fn prepare(
     let mut stack = needed_services(key, flags, files)?;
     let wanted = stack.service(&name).expect("it is selected").clone();
     text::findings::print(&file_findings(&stack));
+    // The deployment below must not print the warnings again.
     stack.warnings.clear();
 
     await_deployment_in_progress(project, &stack, &name).await?;
 
     let mut staging_options = deploy_options(flags, files);
     if project.named(&name).is_none() {
-        // The placeholder is deployed below, which builds the image. Staging must not build it again.
+        // The service is not deployed yet, so it is among the prerequisites below, whose deployment builds its image.
+        // `stage` must not build the image again.
         staging_options.builds = BuildPolicy::Missing;
     }
 
@@ -66,6 +69,7 @@ pub(super) async fn prepare(
         project.refresh().await?;
     }
 
+    // Only the service of the run is staged, so its spec is the only result.
     stack.retain(|service| service.key == key);
     add_bind_mounts(&mut stack, further_mounts);
     let mut spec = Box::pin(stage(&mut project.client, stack, &staging_options)).await?.remove(0);
@@ -102,8 +106,10 @@ fn deploy_options(flags: &Preparation, files: &ProjectFiles) -> DeployOptions {
     }
 }
 
-/// Waits while the run has prerequisites to deploy and another rollout is unfinished, because deploying them would
-/// supersede that rollout.
+/// Waits until a run of the service `name` cannot disturb a rollout of the project. Fails after `START_TIMEOUT`.
+///
+/// Deploying the prerequisites of the run would supersede an unfinished rollout. So the wait ends when that rollout has
+/// finished, or when the run has nothing to deploy.
 async fn await_deployment_in_progress(
     project: &mut DeployedProject,
     stack: &Stack,
@@ -111,21 +117,23 @@ async fn await_deployment_in_progress(
 ) -> Result<(), Error> {
     let is_unfinished = |revision: &StackRevision| {
         let may_roll_back = revision.options.is_some_and(|options| options.rollback_on_failure);
-        revision.state() == State::RollingOut && (!revision.is_written || may_roll_back)
+        let may_write_services = !revision.is_written || may_roll_back;
+        revision.state() == State::RollingOut && may_write_services
     };
 
-    for seconds in 0..START_TIMEOUT.as_secs() {
+    for seconds_waited in 0..START_TIMEOUT.as_secs() {
         let stored = objects::stored_stack(&mut project.client, &project.name).await?;
         let revisions = stored.stack.unwrap_or_default().revisions;
         project.refresh().await?;
-        if !revisions.first().is_some_and(is_unfinished) {
+        let newest_revision = revisions.first();
+        if !newest_revision.is_some_and(is_unfinished) {
             return Ok(());
         }
         if prerequisites_of_run(project, stack.clone(), name).await?.services.is_empty() {
             return Ok(());
         }
 
-        if seconds == 0 {
+        if seconds_waited == 0 {
             text::report_line("Waiting for the deployment in progress");
         }
         sleep(Duration::from_secs(1)).await;
@@ -212,6 +220,7 @@ async fn await_dependencies(
             // A run is not restarted if it fails, so it waits until the dependency is healthy.
             Condition::Started if has_check => Stage::Running,
             Condition::Unconditional | Condition::Started => Stage::Started,
+            // A service with a health check counts as running only once it is healthy.
             Condition::Healthy => Stage::Running,
             Condition::Completed => Stage::Converged,
         };

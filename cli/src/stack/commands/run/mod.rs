@@ -83,10 +83,13 @@ pub(super) async fn run(
     files: ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
-    let (word, command) = service_and_command(flags.words.clone());
+    let (given_name, command) = service_and_command(flags.words.clone());
     let mut project = DeployedProject::open(&files, connection).await?;
-    let key =
-        project.service(&word).map_or(word.as_str(), |service| project.key_of(service)).to_owned();
+    let key = match project.service(&given_name) {
+        Ok(service) => project.key_of(service).to_owned(),
+        // A service that is not deployed yet can only be named by its key in the files.
+        Err(_) => given_name.clone(),
+    };
 
     let mut run = RunFlags {
         detach: flags.detach,
@@ -99,11 +102,13 @@ pub(super) async fn run(
         set_entrypoint(&mut run, entrypoint)?;
     }
 
-    let is_plain = run.command.is_empty() && !flags.changes_settings();
-    if is_plain && project.service(&key).is_ok_and(|service| spec_of(service).has_schedule()) {
+    let has_overrides = !run.command.is_empty() || flags.changes_settings();
+    let is_scheduled = project.service(&key).is_ok_and(|service| spec_of(service).has_schedule());
+    if is_scheduled && !has_overrides {
         text::report_line(format!("Running the scheduled job {key} as it is deployed"));
     } else {
-        let additions = flags.overrides.read(&project.client, files.outline()?.as_ref())?;
+        // The run gets a job of its own, whose spec is that of the service with the flags applied.
+        let additions = flags.overrides.additions(&project.client, files.outline()?.as_ref())?;
         run.mounts_local_paths = additions.required_node().is_some();
 
         let options = flags.options(&mut project, &key, additions, &files, connection).await?;
@@ -111,11 +116,8 @@ pub(super) async fn run(
     }
 
     run.service = project.service(&key)?.id.clone();
-    run.streams = if run.is_one_off() && !run.detach {
-        flags.streams.flags()
-    } else {
-        StreamFlags::default()
-    };
+    let attaches = run.is_one_off() && !run.detach;
+    run.streams = if attaches { flags.streams.flags() } else { StreamFlags::default() };
     Box::pin(runs::run(&mut project.client, &run)).await
 }
 

@@ -59,13 +59,21 @@ fn container_name(text: &str) -> Result<String, &'static str> {
     is_container_name(text).then(|| text.to_owned()).ok_or("use letters, digits, `_`, `.` and `-`")
 }
 
+/// Returns the `NAME` of `NAME=VALUE`, or the whole text if it has no value.
+fn variable_name(variable: &str) -> &str {
+    variable.split_once('=').map_or(variable, |(name, _)| name)
+}
+
 impl Overrides {
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Returns a spec with only the ports, mounts, variables and capabilities of the flags.
-    pub(super) fn read(
+    /// Returns a spec with only the ports, mounts, variables and capabilities of the flags. If the spec mounts paths of
+    /// this machine and the client is local, the spec is also pinned to this node.
+    ///
+    /// The flags have the syntax of a compose file, so they are loaded as a file that exists only in memory.
+    pub(super) fn additions(
         &self,
         client: &Client,
         project: Option<&Project<'_>>,
@@ -75,12 +83,14 @@ impl Overrides {
             if path.ends_with(FILE_NAME) {
                 Ok(file.clone().into_bytes())
             } else {
+                // Other files, such as those of `--env-from-file`, are on disk.
                 compose::read_file(path)
             }
         };
 
         let options = Options {
             files: vec![FILE_NAME.into()],
+            // An empty file takes the place of `.env`; the variables are those of the project.
             env_files: vec!["/dev/null".into()],
             environment: project.map(|project| project.variables().clone()).unwrap_or_default(),
             folder: env::current_dir()?,
@@ -121,7 +131,7 @@ impl Overrides {
         json!({ "services": { "run": service }, "volumes": volumes })
     }
 
-    /// Applies the flags to a run. `additions` is the result of [`Self::read`].
+    /// Applies the flags to a run. `additions` is the result of [`Self::additions`].
     pub(super) fn apply(&self, additions: &ServiceSpec, run: &mut RunOptions) -> Result<(), Error> {
         run.keeps_aliases = self.use_aliases;
         for label in &self.label {
@@ -150,6 +160,8 @@ impl Overrides {
         self.change_container(added, container).map_err(Error::Failed)
     }
 
+    /// Applies the flags to the container of a run. The capabilities, mounts and variables in `added` replace those of
+    /// `container` that have the same name or target.
     fn change_container(
         &self,
         added: &ContainerSpec,
@@ -170,11 +182,12 @@ impl Overrides {
         container.mounts.retain(|own| added.mounts.iter().all(|new| new.target != own.target));
         container.mounts.extend_from_slice(&added.mounts);
 
-        container.env.retain(|own| {
-            added.env.iter().all(|new| new.split('=').next() != own.split('=').next())
-        });
+        container
+            .env
+            .retain(|own| added.env.iter().all(|new| variable_name(new) != variable_name(own)));
         container.env.extend_from_slice(&added.env);
 
+        // The addresses of published ports follow the ports: those of the service stay only with `--service-ports`.
         if !self.service_ports {
             container.remove_option(PORT_ADDRESS);
         }
