@@ -54,7 +54,7 @@ pub(super) async fn remove(
     };
 
     for stack in stacks {
-        // Without revisions, no rollout creates the removed services again.
+        // The stack's revisions are deleted first, so that no rollout creates the removed services again.
         let answer = client.stacks.forget(ForgetStackRequest { name: stack.clone() }).await;
         answer.map(drop).or_else(ignore_lack_of_revisions)?;
         removal.remove_services(client, stack).await?;
@@ -64,7 +64,8 @@ pub(super) async fn remove(
         removal.remove_payloads(client, stack, PayloadKind::Config).await?;
     }
 
-    if *wait != TaskWait::Detached
+    // A network cannot be removed while tasks still use it.
+    if *wait == TaskWait::UntilStopped
         && let Err(error) = await_stopped(client, &removal.removed_services).await
     {
         removal.errors.push(error);

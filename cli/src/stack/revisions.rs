@@ -215,6 +215,7 @@ pub(super) async fn roll_back(
     };
     let answer = Box::pin(client.plan_change(Change::Rollback(dry_run.clone()))).await?;
     let planned = answer.stack.unwrap_or_default();
+    // The planned revision is the newest one, and records which revision it restores.
     let target = planned.revisions.first().map(|rollback| rollback.restores);
     let differences = read_revision(client, name, target).await?.differences;
 
@@ -237,6 +238,7 @@ pub(super) async fn roll_back(
         outcome = Box::pin(view.follow(client, Some(SubmittedRevision { id, stack }), None)).await;
     }
 
+    // The report is printed even after a failed rollout, whose error takes precedence.
     let printed = report.print(manner, outcome.is_ok());
     outcome.and(printed)
 }

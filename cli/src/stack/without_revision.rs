@@ -62,7 +62,8 @@ async fn plan_writes(
     plan_request(request, &cluster).map_err(Error::Failed)
 }
 
-/// Takes those steps of the leader's plan that need neither a revision nor a project, in the same order.
+/// Plans a deployment in the client, for a cluster that stores no revisions. It runs the leader's checks in the leader's
+/// order, except for those that need a revision or a project. Fails with the reason if a check refuses the deployment.
 fn plan_request(
     mut request: DeployStackRequest,
     cluster: &ClusterFacts<'_>,
@@ -73,7 +74,7 @@ fn plan_request(
 
     let mut findings = writers::check(&request, cluster)?;
     findings.extend(database_ports::newly_opened(&request, cluster));
-    // Without a revision, each takeover is refused.
+    // Taking a route from another stack needs a revision, so this call either fails or finds nothing.
     routes::takeovers(&request, cluster)?;
     findings.extend(writers::keep_single_writers(&mut request.services, cluster));
 
@@ -87,6 +88,7 @@ fn plan_request(
     let planner = Planner::new(request.services);
     let steps = planned_steps(&planner, running, &pruning, &BTreeMap::new());
     findings.extend(routes::handovers(&steps, &planner, running));
+    // Only a revision could show that the deployment undoes a manual change.
     findings.extend(consequences::of_steps(
         &steps,
         &planner,

@@ -40,7 +40,7 @@ const UNNAMED_PROJECT: &str = "?";
 const STOPPED_ON_EACH_NODE: &str = "global";
 const STOPPED_AS_PLACEHOLDER: &str = "0";
 
-/// Returns the labels that stand for some facts.
+/// Encodes the compose settings of a service as labels. A setting that is empty or off gets no label.
 pub(super) fn generate(facts: &ComposeService) -> BTreeMap<String, String> {
     let flag = |is_set: bool| is_set.then(|| true.to_string());
     let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());
@@ -74,7 +74,8 @@ pub(super) fn generate(facts: &ComposeService) -> BTreeMap<String, String> {
     labels
 }
 
-/// Returns the facts that some labels stand for. A number that cannot be read counts as absent.
+/// Decodes the compose settings of a service from its labels, as the inverse of [`generate`].
+/// A number that cannot be read counts as absent.
 pub(super) fn lift(annotations: &Annotations) -> ComposeService {
     let labels = &annotations.labels;
     let value = |key: &str| labels.get(key).map(String::as_str);
@@ -82,6 +83,7 @@ pub(super) fn lift(annotations: &Annotations) -> ComposeService {
     let number = |key: &str| value(key).and_then(|digits| digits.parse::<u64>().ok());
     let names = |key: &str| Vec::from_iter(text(key).split_terminator(',').map(str::to_owned));
 
+    // A project has the name of its stack. The field is empty for a service that is in no project.
     let stack = value(NAMESPACE_LABEL).filter(|name| !name.is_empty()).unwrap_or(UNNAMED_PROJECT);
     let project = if labels.contains_key(COMPOSE_LABEL) { stack } else { "" };
 

@@ -18,7 +18,7 @@ use super::{
     image_volumes::ImageVolumes,
     mounted_files, origin,
     sent_folders::SentFolders,
-    stale_mounts::{follows_replaced_folders, mounts_earlier_release},
+    stale_mounts::{ReplacedFolders, mounts_earlier_release},
 };
 use crate::stack::{command_line::command_with_pruning, objects, options::DeployOptions};
 
@@ -113,8 +113,13 @@ impl FactSources<'_> {
     ) -> ReplaceCause {
         let name = service::name(deployed);
         let local_sources = self.local_sources(name);
-        let has_replaced_folder =
-            local_sources.is_some() && follows_replaced_folders(deployed, tasks, findings);
+        let replaced_folders = if local_sources.is_some() {
+            ReplacedFolders::of(deployed, tasks)
+        } else {
+            ReplacedFolders::default()
+        };
+        findings.extend(replaced_folders.warnings(name));
+        let has_replaced_folder = replaced_folders.needs_new_tasks();
 
         // A task that waits for a deleted folder lacks the permission to create it.
         let has_running_task =

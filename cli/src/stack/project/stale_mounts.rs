@@ -39,40 +39,59 @@ fn newest_link(path: &Path) -> Option<(i64, i64)> {
     parts.filter(|part| part.is_symlink()).map(|link| (link.ctime(), link.ctime_nsec())).max()
 }
 
-/// Whether a service should get new tasks because a read-only folder of it was replaced, as by a fresh clone. If a
-/// writable one was replaced too, it only gets a warning: the old folder may have its data.
-pub(super) fn follows_replaced_folders(
-    service: &Service,
-    tasks: &[Task],
-    findings: &mut Vec<Finding>,
-) -> bool {
-    let Some(spec) = &service.spec else { return false };
+/// Returns the bind mounts of a service whose sources were replaced, as by a fresh clone, after its oldest running task
+/// had started.
+fn replaced_mounts<'s>(service: &'s Service, tasks: &[Task]) -> Vec<&'s Mount> {
+    let Some(spec) = &service.spec else { return Vec::new() };
     let running = tasks.iter().filter(|task| task.service_id == service.id && is_running(task));
     let starts = running.filter_map(|task| task.status.as_ref()?.timestamp);
     let Some(first_start) = starts.filter_map(|time| SystemTime::try_from(time).ok()).min() else {
-        return false;
+        return Vec::new();
     };
 
     let mounts = spec.bind_mounts().filter(|mount| !is_system_path(&mount.source));
-    let replaced = mounts.filter(|mount| is_replaced(mount, first_start));
-    let (read_only, writable): (Vec<_>, Vec<_>) = replaced.partition(|mount| mount.readonly);
+    mounts.filter(|mount| is_replaced(mount, first_start)).collect()
+}
 
-    let name = spec.name();
-    for mount in &writable {
-        let statement = format!(
-            "{} was replaced or removed, and its running tasks still have the old folder. Every \
-             new task mounts the new folder, even a task of this deployment",
-            mount.source
-        );
-        let remedy = format!(
-            "if you have moved the old folder, copy its data back, and then run {}",
-            remedy::restart(name)
-        );
-        findings.push(FindingCode::DataAtRisk.of_service(name, statement).with_remedy(remedy));
+/// The bind mounts of a service whose running tasks still have a folder that was replaced or removed.
+#[derive(Default)]
+pub(super) struct ReplacedFolders<'s> {
+    read_only: Vec<&'s Mount>,
+    writable: Vec<&'s Mount>,
+}
+
+impl<'s> ReplacedFolders<'s> {
+    pub(super) fn of(service: &'s Service, tasks: &[Task]) -> Self {
+        let (read_only, writable) =
+            replaced_mounts(service, tasks).into_iter().partition(|mount| mount.readonly);
+        Self { read_only, writable }
     }
 
-    // Initialisation scripts run only at the first start, so they are no reason for new tasks.
-    writable.is_empty() && read_only.iter().any(|mount| !mount.target.starts_with(INIT_SCRIPTS))
+    /// Whether the service should get new tasks, which mount the new folders. It keeps its tasks if a writable folder
+    /// was replaced, because the old folder may have its data.
+    pub(super) fn needs_new_tasks(&self) -> bool {
+        // Initialisation scripts run only at the first start, so they are no reason for new tasks.
+        self.writable.is_empty()
+            && self.read_only.iter().any(|mount| !mount.target.starts_with(INIT_SCRIPTS))
+    }
+
+    /// Returns a warning for each writable folder. `name` is that of the service.
+    pub(super) fn warnings(&self, name: &str) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for mount in &self.writable {
+            let statement = format!(
+                "{} was replaced or removed, and its running tasks still have the old folder. Every \
+                 new task mounts the new folder, even a task of this deployment",
+                mount.source
+            );
+            let remedy = format!(
+                "if you have moved the old folder, copy its data back, and then run {}",
+                remedy::restart(name)
+            );
+            findings.push(FindingCode::DataAtRisk.of_service(name, statement).with_remedy(remedy));
+        }
+        findings
+    }
 }
 
 /// Whether the source of a mount is gone, or is a folder that was created after a task had started.

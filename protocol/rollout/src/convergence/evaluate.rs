@@ -101,35 +101,49 @@ pub fn slots(seen: &ServiceSnapshot) -> Vec<Slot> {
 pub(super) fn evaluate(seen: &ServiceSnapshot, ends: &TaskExits) -> Verdict {
     let mut instances = seen.instances();
     instances.retain(|_, tasks| !tasks.iter().all(|task| is_to_go(task)));
-    let failing = |(instance, tasks): (&Instance, &Vec<&Task>)| {
-        let is_done = tasks.iter().any(|task| ends.is_done(seen, task));
-        if is_done { None } else { crash_loop(instance, ends.of(instance)?) }
-    };
-    if let Some(why) = instances.iter().find_map(failing) {
-        return Verdict::Failed(why);
-    }
-    if let Some(why) =
-        newest(&instances).find_map(|(instance, task)| restart_loop(seen, instance, task))
-    {
+    if let Some(why) = repeated_failure(seen, &instances, ends) {
         return Verdict::Failed(why);
     }
 
+    // A task is done if it serves with the current spec, or has completed.
     let desired = desired(seen, &instances, ends);
     let tasks: Vec<_> = instances.values().flatten().copied().collect();
     let done: BTreeSet<_> =
         tasks.iter().filter(|task| ends.is_done(seen, task)).map(|task| task.id.clone()).collect();
-    let is_done = done.len() as u64 == desired;
-    if is_done && is_job(&seen.service) && !done.is_empty() {
+    let are_all_done = done.len() as u64 == desired;
+    if are_all_done && is_job(&seen.service) && !done.is_empty() {
         return Verdict::Completed;
     }
-    let standing = tasks.iter().filter(|task| is_wanted(task) || done.contains(&task.id));
-    if is_done && standing.count() as u64 == desired {
+
+    // A further task that should run, such as one of the old version, means that the service still changes.
+    let wanted_or_done = tasks.iter().filter(|task| is_wanted(task) || done.contains(&task.id));
+    if are_all_done && wanted_or_done.count() as u64 == desired {
         return leaving(seen).unwrap_or(Verdict::Running(done));
     }
-    let blocked = stuck(seen, &instances, ends).or_else(|| unreachable(seen, &instances));
+
+    let blocked = unplaced_task(seen, &instances)
+        .or_else(|| unreplaced_task(seen, &instances, ends))
+        .or_else(|| unavailable_task(seen, &instances));
     blocked.unwrap_or_else(|| {
         Verdict::Progressing(progress(seen, &instances, ends, done.len(), desired))
     })
+}
+
+/// Returns an error if the tasks of an instance keep ending, or the container of a task keeps crashing.
+fn repeated_failure(
+    seen: &ServiceSnapshot,
+    instances: &Instances<'_>,
+    ends: &TaskExits,
+) -> Option<String> {
+    let failing = |(instance, tasks): (&Instance, &Vec<&Task>)| {
+        let has_recovered = tasks.iter().any(|task| ends.is_done(seen, task));
+        if has_recovered { None } else { crash_loop(instance, ends.of(instance)?) }
+    };
+    if let Some(why) = instances.iter().find_map(failing) {
+        return Some(why);
+    }
+
+    newest(instances).find_map(|(instance, task)| restart_loop(seen, instance, task))
 }
 
 /// Returns how many instances should have a task that runs or has completed.
@@ -200,30 +214,34 @@ fn progress(
 ) -> String {
     let mut text = counts(seen, done, desired);
 
-    let is_other = |(_, task): &(&Instance, &Task)| is_wanted(task) && !ends.is_done(seen, task);
-    if let Some((instance, task)) = newest(instances).find(is_other) {
-        let _ = write!(text, ", task {} {instance} is {}", task.id, state(task).as_str_name());
-        let explained = [
-            ObstacleKind::Preparation,
-            ObstacleKind::HealthCheck,
-            ObstacleKind::BetweenStarts,
-            ObstacleKind::Restarted,
-            ObstacleKind::Stopping,
-        ];
-        if explained.into_iter().any(|kind| seen.condition(task).is_held_by(kind)) {
-            let _ = write!(text, " ({})", error(task));
-        }
-        if is_running(task) && !seen.up_to_date.contains(&task.id) {
-            text.push_str(" in its old version");
-        }
-        let is_replacement = task.desired_state < TaskState::Running as i32;
-        let stopping = instances[instance].iter().find(|other| is_stopping(other));
-        if let Some(stopping) = stopping.filter(|_| is_replacement) {
-            let _ = write!(text, " and task {} has not stopped", stopping.id);
-        }
-        if let Some(InstanceExits { count, why }) = ends.of(instance) {
-            let _ = write!(text, " (earlier tasks that ended: {count}, the last one: {why})");
-        }
+    let is_awaited = |(_, task): &(&Instance, &Task)| is_wanted(task) && !ends.is_done(seen, task);
+    let Some((instance, task)) = newest(instances).find(is_awaited) else { return text };
+    let _ = write!(text, ", task {} {instance} is {}", task.id, state(task).as_str_name());
+
+    // With these obstacles, the error of the task says what it waits for.
+    let explained = [
+        ObstacleKind::Preparation,
+        ObstacleKind::HealthCheck,
+        ObstacleKind::BetweenStarts,
+        ObstacleKind::Restarted,
+        ObstacleKind::Stopping,
+    ];
+    if explained.into_iter().any(|kind| seen.condition(task).is_held_by(kind)) {
+        let _ = write!(text, " ({})", error(task));
+    }
+    if is_running(task) && !seen.up_to_date.contains(&task.id) {
+        text.push_str(" in its old version");
+    }
+
+    // The manager delays the start of a replacement until its predecessor has stopped.
+    let is_start_delayed = task.desired_state < TaskState::Running as i32;
+    let predecessor = instances[instance].iter().find(|other| is_stopping(other));
+    if is_start_delayed && let Some(predecessor) = predecessor {
+        let _ = write!(text, " and task {} has not stopped", predecessor.id);
+    }
+
+    if let Some(InstanceExits { count, why }) = ends.of(instance) {
+        let _ = write!(text, " (earlier tasks that ended: {count}, the last one: {why})");
     }
     text
 }
@@ -257,26 +275,35 @@ fn stop_patience(task: &Task) -> Duration {
     WAIT_TIMEOUT.saturating_add(deadline)
 }
 
-/// Returns the blocker, if there is one: a task that waits for a node and has an error, or an
-/// instance whose task has ended without being replaced.
-fn stuck(seen: &ServiceSnapshot, instances: &Instances<'_>, ends: &TaskExits) -> Option<Verdict> {
-    let waits =
-        |task: &Task| is_wanted(task) && seen.condition(task).is_held_by(ObstacleKind::Placement);
+/// Returns `Stuck` if the scheduler finds no node for a task.
+fn unplaced_task(seen: &ServiceSnapshot, instances: &Instances<'_>) -> Option<Verdict> {
     // The tasks of a job may have to wait until others have completed.
-    let is_job_active =
-        is_job(&seen.service) && newest(instances).any(|(_, task)| is_on_node(task));
-    let unplaced = newest(instances).find(|(_, task)| waits(task) && !is_job_active);
-    if let Some((instance, task)) = unplaced {
-        let why = format!("task {} {instance}: {}", task.id, error(task));
-        // A task that still stops can occupy the resources or the port.
-        let patience = seen.leaving().map(stop_patience).max().unwrap_or(WAIT_TIMEOUT);
-        let obstacle = Blocker::Unplaced(task.id.clone());
-        return Some(Verdict::Stuck { obstacle, why, patience });
+    if is_job(&seen.service) && newest(instances).any(|(_, task)| is_on_node(task)) {
+        return None;
     }
+
+    let lacks_node =
+        |task: &Task| is_wanted(task) && seen.condition(task).is_held_by(ObstacleKind::Placement);
+    let (instance, task) = newest(instances).find(|(_, task)| lacks_node(task))?;
+
+    let why = format!("task {} {instance}: {}", task.id, error(task));
+    // A task that still stops can occupy the resources or the port.
+    let patience = seen.leaving().map(stop_patience).max().unwrap_or(WAIT_TIMEOUT);
+    let obstacle = Blocker::Unplaced(task.id.clone());
+    Some(Verdict::Stuck { obstacle, why, patience })
+}
+
+/// Judges a task that has ended and has no replacement: `Stuck` if one can still follow, and otherwise `Failed`.
+fn unreplaced_task(
+    seen: &ServiceSnapshot,
+    instances: &Instances<'_>,
+    ends: &TaskExits,
+) -> Option<Verdict> {
     let mut newest = newest(instances);
     let (instance, task) = newest.find(|(instance, task)| has_ended(seen, instance, task, ends))?;
-    let (id, end) = (&task.id, end(task));
-    let why = format!("task {id} {instance} has ended ({end}) and does not come back");
+    let id = &task.id;
+    let why = format!("task {id} {instance} has ended ({}) and does not come back", end(task));
+
     if task.has_failed_only_try() {
         let rule = "without `restart`, a version that has never stayed up is tried once";
         return Some(Verdict::Failed(format!("{why}: {rule}")));
@@ -293,7 +320,7 @@ fn stuck(seen: &ServiceSnapshot, instances: &Instances<'_>, ends: &TaskExits) ->
 }
 
 /// Returns `Stuck` if a task should serve, and its node is down, a route does not reach it, or it is unhealthy.
-fn unreachable(seen: &ServiceSnapshot, instances: &Instances<'_>) -> Option<Verdict> {
+fn unavailable_task(seen: &ServiceSnapshot, instances: &Instances<'_>) -> Option<Verdict> {
     for (instance, task) in newest(instances).filter(|(_, task)| is_wanted(task)) {
         let id = &task.id;
         let condition = seen.condition(task);
@@ -316,7 +343,7 @@ fn unreachable(seen: &ServiceSnapshot, instances: &Instances<'_>) -> Option<Verd
         }
 
         if condition.is_held_by(ObstacleKind::Unhealthy) && seen.up_to_date.contains(id) {
-            // Any other container has already had its time to become healthy.
+            // A container that was healthy may recover. One that never was has already had its time to start.
             let patience = if has_turned_unhealthy(task) { RECOVERY_TIMEOUT } else { WAIT_TIMEOUT };
             return Some(Verdict::Stuck {
                 obstacle: Blocker::Unhealthy(id.clone()),

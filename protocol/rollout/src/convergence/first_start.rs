@@ -61,7 +61,8 @@ impl FirstStart {
         Self { tracker, unstarted: None, held_since: BTreeMap::new() }
     }
 
-    /// Evaluates one poll. `now` is the time since the start of the wait.
+    /// Records one poll, and says whether the first containers of the service have started.
+    /// `now` is the time since the start of the wait.
     pub fn update(&mut self, seen: &ServiceSnapshot, now: Duration) -> StartProgress {
         let step = self.tracker.update(seen, now);
         if has_surplus_replicas(seen) && now < WAIT_TIMEOUT {
@@ -80,7 +81,8 @@ impl FirstStart {
 
         // This precedes the verdict of the tracker, for which the exit of a program is a failure too.
         self.record_starts(seen);
-        if self.unstarted.as_ref().is_some_and(BTreeSet::is_empty) {
+        let have_all_started = self.unstarted.as_ref().is_some_and(BTreeSet::is_empty);
+        if have_all_started {
             return StartProgress::Started;
         }
         if let Some(verdict) = self.judge_obstacles(seen, now) {
@@ -89,6 +91,7 @@ impl FirstStart {
 
         match step {
             Step::Done => StartProgress::Started,
+            // The failure concerns a container that has already started, and the others can still start.
             Step::Failed(status) if self.are_all_on_their_way(seen) => {
                 StartProgress::Pending(status)
             }

@@ -61,14 +61,12 @@ impl ProgressTracker {
             return Step::Done;
         }
 
-        if let Some(silent) = self.silent.take()
-            && let Some((_, since)) = &mut self.stuck
-        {
-            *since = since.saturating_add(now.saturating_sub(silent));
-        }
+        self.discount_outage(now);
+
         let version = seen.service.spec_version.map(|version| version.index);
         self.awaited = self.awaited.or(version);
-        if let Some(why) = update::failure(&seen.service, self.awaited == version) {
+        let is_awaited_version = self.awaited == version;
+        if let Some(why) = update::failure(&seen.service, is_awaited_version) {
             return Step::Failed(why);
         }
 
@@ -87,15 +85,11 @@ impl ProgressTracker {
         }
 
         let verdict = evaluate(seen, &self.ends);
-        let restarts = seen
-            .tasks
-            .iter()
-            .filter_map(|task| Some(task.restarts()?.count))
-            .fold(0, u64::saturating_add);
-        if !matches!(verdict, Verdict::Running(_)) || restarts > self.restarts {
+        let has_restarted = self.record_restarts(seen);
+        // The stable period begins again after any interruption.
+        if has_restarted || !matches!(verdict, Verdict::Running(_)) {
             self.up = None;
         }
-        self.restarts = restarts;
 
         match verdict {
             Verdict::Failed(why) => Step::Failed(why),
@@ -114,9 +108,28 @@ impl ProgressTracker {
             }
             Verdict::Running(tasks) => {
                 self.stuck = None;
-                self.runs(seen, tasks, now)
+                self.await_stability(seen, tasks, now)
             }
         }
+    }
+
+    /// Ends an outage of the managers, if there was one, and takes its duration off the time of the blocker.
+    fn discount_outage(&mut self, now: Duration) {
+        if let Some(outage_start) = self.silent.take()
+            && let Some((_, since)) = &mut self.stuck
+        {
+            *since = since.saturating_add(now.saturating_sub(outage_start));
+        }
+    }
+
+    /// Records how often the containers have restarted. Returns whether that number has grown since the last poll.
+    fn record_restarts(&mut self, seen: &ServiceSnapshot) -> bool {
+        let counts = seen.tasks.iter().filter_map(|task| Some(task.restarts()?.count));
+        let restarts = counts.fold(0, u64::saturating_add);
+
+        let has_restarted = restarts > self.restarts;
+        self.restarts = restarts;
+        has_restarted
     }
 
     /// Whether the last poll showed all tasks running, and at least one.
@@ -134,16 +147,26 @@ impl ProgressTracker {
         )
     }
 
-    fn runs(&mut self, seen: &ServiceSnapshot, tasks: BTreeSet<String>, now: Duration) -> Step {
+    /// Handles a poll in which exactly the desired `tasks` run, which can be none. The wait succeeds once the same tasks
+    /// have run for [`STABLE_PERIOD`].
+    fn await_stability(
+        &mut self,
+        seen: &ServiceSnapshot,
+        tasks: BTreeSet<String>,
+        now: Duration,
+    ) -> Step {
         let since = match self.up.take() {
             Some((before, since)) if before == tasks => since,
             Some(_) | None => now,
         };
         let count = tasks.len();
         self.up = Some((tasks, since));
+
         if let Some(message) = update::in_progress(&seen.service) {
             return Step::Wait(message.to_owned());
         }
+
+        // A global service whose tasks have all failed can look like one that needs none.
         let has_failures = seen.tasks.iter().any(|task| self.ends.is_unexpected(seen, task));
         let has_lost_all =
             count == 0 && is_global(&seen.service) && seen.desired > 0 && has_failures;
@@ -151,15 +174,18 @@ impl ProgressTracker {
             let why = format!("0 of {} tasks run: they have ended, and none follows", seen.desired);
             return wait_or_fail(why, now.saturating_sub(since), STABLE_PERIOD);
         }
+
         // A global service that was just created has no tasks yet.
         let needs_no_tasks = count == 0 && !is_global(&seen.service);
         let is_stable = now.saturating_sub(since) >= STABLE_PERIOD;
+        // A job whose tasks complete has the verdict `Completed`, so a job that stays here has found no node.
         if is_stable && !needs_no_tasks && is_job(&seen.service) {
             return Step::Failed("the job has not completed on any node".to_owned());
         }
         if needs_no_tasks || is_stable {
             return Step::Done;
         }
+
         Step::Wait(match count {
             0 => "no suitable node so far".to_owned(),
             _ => format!("all {count} tasks running, verifying that they are stable"),

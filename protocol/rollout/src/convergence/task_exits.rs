@@ -23,7 +23,7 @@ pub(super) struct TaskExits {
     /// The tasks of the last poll, by ID.
     tasks: BTreeMap<String, KnownTask>,
     instances: BTreeMap<Instance, InstanceExits>,
-    has_looked: bool,
+    has_polled: bool,
     /// The spec version to which the counts of `instances` belong.
     version: Option<u64>,
     /// The spec version that was written right before the wait, if any. Its tasks count even if they ended
@@ -110,39 +110,52 @@ impl TaskExits {
         completed.map(|task| task.id.clone()).collect()
     }
 
-    /// Counts the tasks that have ended since the last poll. A running task that has disappeared
+    /// Records a poll, and counts the tasks that have ended since the last poll. A running task that has disappeared
     /// counts as well: the manager has deleted it between two polls. Tasks that should be deleted do
     /// not count, nor do those that were asked to stop before they ended: an update replaces them.
     pub(super) fn count(&mut self, seen: &ServiceSnapshot) {
         let version = seen.service.spec_version.map(|version| version.index);
-        let is_same = self.version == version;
-        if !is_same {
+        let is_same_version = self.version == version;
+        if !is_same_version {
             self.version = version;
             self.instances.clear();
         }
-        if !self.has_looked && is_rollback(&seen.service) {
+        // A rollback before the first poll has undone the written version, so its ended tasks do not count.
+        if !self.has_polled && is_rollback(&seen.service) {
             self.written = None;
         }
-        let before = std::mem::take(&mut self.tasks);
+
+        let last_poll = std::mem::take(&mut self.tasks);
         for task in &seen.tasks {
-            let known = before.get(&task.id);
-            let now = self.known(task, seen, known.filter(|_| is_same));
-            let is_past = known.map_or(now.is_past, |known| known.is_past);
-            let is_news = known.is_none_or(|known| known.is_wanted);
-            let has_failed = self.is_unexpected(seen, task) && !is_to_go(task);
-            if has_failed && is_news && now.is_current && !is_past {
-                self.add(now.instance.clone(), end(task));
+            let previous = last_poll.get(&task.id);
+            let mut record = self.known(task, seen, previous.filter(|_| is_same_version));
+            if let Some(previous) = previous {
+                record.is_past = previous.is_past;
             }
-            self.tasks.insert(task.id.clone(), KnownTask { is_past, ..now });
+
+            // An end counts only once: at the first poll that shows it.
+            let is_end_new = previous.is_none_or(|previous| previous.is_wanted);
+            let has_failed = self.is_unexpected(seen, task) && !is_to_go(task);
+            if has_failed && is_end_new && record.is_current && !record.is_past {
+                self.add(record.instance.clone(), end(task));
+            }
+            self.tasks.insert(task.id.clone(), record);
         }
-        for (id, known) in before.into_iter().filter(|_| is_same) {
+        if is_same_version {
+            self.count_deleted(last_poll);
+        }
+
+        self.completed = self.find_completed(seen);
+        self.has_polled = true;
+    }
+
+    /// Counts the current tasks that should have run at the last poll, and no longer exist.
+    fn count_deleted(&mut self, last_poll: BTreeMap<String, KnownTask>) {
+        for (id, known) in last_poll {
             if known.is_current && known.is_wanted && !self.tasks.contains_key(&id) {
                 self.add(known.instance, "it is gone, and so is its state".to_owned());
             }
         }
-
-        self.completed = self.find_completed(seen);
-        self.has_looked = true;
     }
 
     /// Returns the record of a task. `before` is its record for the same spec version, if any.
@@ -156,7 +169,7 @@ impl TaskExits {
             is_current: seen.up_to_date.contains(&task.id)
                 || is_of(self.version)
                 || before.is_some_and(|known| known.is_current),
-            is_past: !self.has_looked && has_ended && !is_of(self.written),
+            is_past: !self.has_polled && has_ended && !is_of(self.written),
         }
     }
 

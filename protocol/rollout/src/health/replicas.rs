@@ -26,17 +26,19 @@ pub enum ReplicaCondition<'t> {
 }
 
 impl<'t> ReplicaCondition<'t> {
+    /// Judges a replica by all of its tasks. The tasks that should run decide, and otherwise the newest ended one.
     fn of(tasks: Vec<&'t Task>) -> Self {
-        let (delayed, released): (Vec<_>, Vec<_>) =
+        // A delayed task is a replacement that the manager does not let start yet.
+        let (delayed, undelayed): (Vec<_>, Vec<_>) =
             tasks.into_iter().partition(|task| task.desired_state() < TaskState::Running);
 
         let mut wanted =
-            released.iter().filter(|task| is_wanted(task)).map(|task| TaskCondition::of(task));
+            undelayed.iter().filter(|task| is_wanted(task)).map(|task| TaskCondition::of(task));
         if wanted.clone().any(TaskCondition::is_serving) {
             return Self::Serving;
         }
         if let Some(stopped) =
-            released.iter().find(|task| is_wanted(task) && task.is_stopped_outside())
+            undelayed.iter().find(|task| is_wanted(task) && task.is_stopped_outside())
         {
             return Self::Ended(&stopped.id);
         }
@@ -47,8 +49,8 @@ impl<'t> ReplicaCondition<'t> {
             return Self::Starting;
         }
 
-        // `created` sorts the newest task first.
-        let newest = released.into_iter().min_by_key(|task| created(task));
+        // No task runs or starts now. `created` sorts the newest task first.
+        let newest = undelayed.into_iter().min_by_key(|task| created(task));
         let has_successor = !delayed.is_empty();
         match newest.filter(|task| TaskCondition::of(task).has_ended_by_itself()) {
             Some(_) if has_successor => Self::Restarting,

@@ -99,11 +99,13 @@ impl<'t> TaskCondition<'t> {
         Self::Unready(Obstacle { kind, message })
     }
 
-    /// The same for the state of a task, and its error with its reason. These do not tell that it is unhealthy, or being stopped.
+    /// Returns the condition of a task from its status alone: its state, its error `message`, and the `reason` for that
+    /// error. A status does not show that a task is unhealthy or being stopped.
     pub fn of_status(state: TaskState, message: &'t str, reason: StatusReason) -> Self {
         let waiting = |kind| Self::Waiting(Obstacle { kind, message });
 
-        let without_obstacle = match state {
+        // The state decides, unless the reason names a more exact obstacle below.
+        let by_state = match state {
             TaskState::Complete => return Self::Completed,
             TaskState::Failed | TaskState::Rejected => return Self::Failed,
             TaskState::Shutdown | TaskState::Remove | TaskState::Orphaned => return Self::Stopped,
@@ -130,6 +132,7 @@ impl<'t> TaskCondition<'t> {
             StatusReason::NoListener if has_been_ready => unready(ObstacleKind::Route),
             StatusReason::NoListener => unready(ObstacleKind::NoListener),
             StatusReason::HealthCheck if !has_been_ready => unready(ObstacleKind::HealthCheck),
+            // These reasons add nothing to what the state says.
             StatusReason::HealthCheck
             | StatusReason::Other
             | StatusReason::Pulled
@@ -145,7 +148,7 @@ impl<'t> TaskCondition<'t> {
             | StatusReason::NoVolume
             | StatusReason::ProgramExit
             | StatusReason::OutOfMemory
-            | StatusReason::PreStopFailed => without_obstacle,
+            | StatusReason::PreStopFailed => by_state,
         }
     }
 

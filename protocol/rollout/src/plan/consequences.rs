@@ -44,8 +44,10 @@ pub fn of_steps(
             findings.extend(other_replicas(deployed, wanted));
             findings.extend(undone_change(&step.name));
         } else if step.action() == Action::Leave {
+            // The plan has no spec for the service, and leaves it running as it is.
             after.push(deployed);
         } else if occasion == Occasion::Rollback && step.successor.is_empty() {
+            // The service is removed without a replacement. In a deployment, the user has asked for that.
             let statement = "stops, because the restored revision does not have it";
             let finding = FindingCode::ServiceStops.of_service(&step.name, statement);
             findings.push(finding.with_remedy("to bring it back, deploy its compose file"));

@@ -24,7 +24,7 @@ pub fn takeovers<'s>(
     request: &'s DeployStackRequest,
     cluster: &ClusterFacts<'s>,
 ) -> Result<Vec<RouteTakeover<'s>>, String> {
-    // A client without facts has no flag to ask with. The write of its service is refused.
+    // An older client sends no facts, so it cannot ask for a takeover. The later write of its service fails instead.
     let Some(facts) = &request.facts else { return Ok(Vec::new()) };
 
     let wanted_names = BTreeSet::from_iter(wanted_specs(request).map(ServiceSpec::name));

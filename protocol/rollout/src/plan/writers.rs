@@ -62,8 +62,8 @@ pub fn keep_one_writer_on_file_server(
     Some(FindingCode::Singleton.about(name, format!("service {name}: {notice}")))
 }
 
-/// Fails if a service would write beside its predecessor. Otherwise names the services outside the files whose data
-/// the stack begins to share.
+/// Fails if a deployed service and its replacement would write to the same data at once. Otherwise returns findings
+/// about the services outside the compose files whose data the stack begins to share.
 pub fn check(
     request: &DeployStackRequest,
     cluster: &ClusterFacts<'_>,
@@ -81,6 +81,7 @@ pub fn check(
         }
     }
 
+    // An orphan is a service of this stack that the files no longer have. It keeps writing unless it is pruned.
     let is_orphan = |spec: &&ServiceSpec| {
         let name = spec.name();
         let is_in_files = change.wanted.contains_key(name) || change.inactive.contains(name);

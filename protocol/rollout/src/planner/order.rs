@@ -39,6 +39,17 @@ impl Operation {
     }
 }
 
+/// When a step may be written, as far as the group of its service is concerned.
+enum GroupTurn<'s> {
+    /// Another member has to finish its update first.
+    Later,
+    /// The group does not delay the step.
+    Now,
+    /// The member does not serve, so it is updated first. It cannot wait for these services: the other members, and
+    /// all that depend on them.
+    Before(BTreeSet<&'s str>),
+}
+
 /// Judges a member of a group. `is_written` says whether the rollout has changed it, so that only its new tasks count.
 pub fn member_in_rollout(seen: &ServiceSnapshot, is_written: bool) -> MemberState {
     let present = seen.tasks.iter().filter(|task| !seen.lost_nodes.contains(&task.node_id));
@@ -70,7 +81,11 @@ impl Planner {
         self.due_in_turns(steps, wait, has_reached, |_| MemberState::Unready)
     }
 
-    /// The same, but the members of a group take turns, as [`MemberState::waits_for`] says.
+    /// Returns the writes that need not wait any longer, in their order. A step waits for its turn in its group (see
+    /// [`MemberState::waits_for`]), its dependencies, the service that replaces it, and the holders of its ports.
+    ///
+    /// `has_reached` says whether the tasks of a service have come as far as a stage.
+    /// `state_of` judges a member of a group.
     pub fn due_in_turns(
         &self,
         steps: &[RolloutStep],
@@ -83,26 +98,16 @@ impl Planner {
         let mut first_holder = None;
 
         for (position, step) in steps.iter().enumerate().filter(|(_, step)| !step.is_done) {
-            let fellows = self.fellow_members(steps, step);
-            let state = if fellows.is_empty() { MemberState::Unready } else { state_of(step) };
-            let must_wait_for = |fellow: &usize| {
-                let is_due = due.contains(&Operation::Apply(*fellow));
-                state.waits_for(state_of(&steps[*fellow]), is_due)
+            let updated_later = match self.turn_in_group(steps, step, &due, &state_of) {
+                GroupTurn::Later => continue,
+                GroupTurn::Now => BTreeSet::new(),
+                GroupTurn::Before(services) => services,
             };
-            if state != MemberState::Unready && fellows.iter().any(must_wait_for) {
-                continue;
-            }
 
-            let is_serving_member = matches!(state, MemberState::Updating | MemberState::Settled);
-            let behind_fellows = if is_serving_member {
-                BTreeSet::new()
-            } else {
-                self.with_dependents(steps, &fellows)
-            };
             let are_dependencies_met = self.dependencies(step).all(|(name, condition)| {
                 let Some(dependency) = progress.awaited_position(name) else { return true };
-                // An unready member goes first, so it cannot wait for the others.
-                if behind_fellows.contains(name) {
+                // That dependency waits for this step, so waiting for it would never end.
+                if updated_later.contains(name) {
                     return true;
                 }
 
@@ -134,6 +139,37 @@ impl Planner {
         due
     }
 
+    /// Decides whether the group of a service lets its step go ahead.
+    /// `due` has the writes that this pass has chosen so far.
+    fn turn_in_group<'s>(
+        &self,
+        steps: &'s [RolloutStep],
+        step: &RolloutStep,
+        due: &[Operation],
+        state_of: &impl Fn(&RolloutStep) -> MemberState,
+    ) -> GroupTurn<'s> {
+        let other_members = self.other_members(steps, step);
+        if other_members.is_empty() {
+            return GroupTurn::Now;
+        }
+
+        let state = state_of(step);
+        let must_wait_for = |member: &usize| {
+            let is_due = due.contains(&Operation::Apply(*member));
+            state.waits_for(state_of(&steps[*member]), is_due)
+        };
+        if state != MemberState::Unready && other_members.iter().any(must_wait_for) {
+            return GroupTurn::Later;
+        }
+
+        let is_serving = matches!(state, MemberState::Updating | MemberState::Settled);
+        if is_serving {
+            GroupTurn::Now
+        } else {
+            GroupTurn::Before(self.with_dependents(steps, &other_members))
+        }
+    }
+
     /// Returns the services at some positions, and all that wait for them, directly or not.
     fn with_dependents<'s>(
         &self,
@@ -154,18 +190,18 @@ impl Planner {
     }
 
     /// Returns the positions of the other existing members in the group of a step, if that step is an update.
-    fn fellow_members(&self, steps: &[RolloutStep], step: &RolloutStep) -> Vec<usize> {
+    fn other_members(&self, steps: &[RolloutStep], step: &RolloutStep) -> Vec<usize> {
         let group_of_step = |step: &RolloutStep| self.spec(&step.name).and_then(group_of);
         let Some(group) = group_of_step(step).filter(|_| step.action() == Action::Update) else {
             return Vec::new();
         };
 
-        let is_fellow = |other: &RolloutStep| {
+        let is_other_member = |other: &RolloutStep| {
             other.name != step.name
                 && other.action() != Action::Create
                 && group_of_step(other) == Some(group)
         };
-        (0..steps.len()).filter(|position| is_fellow(&steps[*position])).collect()
+        (0..steps.len()).filter(|position| is_other_member(&steps[*position])).collect()
     }
 }
 

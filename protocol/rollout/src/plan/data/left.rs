@@ -65,7 +65,7 @@ pub fn find<'d>(
 
         let mut new_paths = additions(service);
         new_paths.retain(|new| !known.contains(&(&old.service, &new.target)));
-        left.extend(check_use(old, before.images.get(&old.service), service, &new_paths));
+        left.extend(loss_of_use(old, before.images.get(&old.service), service, &new_paths));
     }
     left
 }
@@ -85,13 +85,15 @@ fn heir<'d>(
     candidates.min_by_key(|service| !service.continues(old))
 }
 
-/// Checks whether a service has the data of an old use. `additions` are its uses at new paths.
-fn check_use<'d>(
+/// Returns how a service loses the data that it has used at `old`, or `None` if it keeps that data. `additions` are its
+/// mounts and image volumes at paths that it has not used before.
+fn loss_of_use<'d>(
     old: &'d DataUse,
     old_image: Option<&ImagePaths>,
     service: &'d ServiceMounts<'d>,
     additions: &[&'d DataUse],
 ) -> Option<LeftData<'d>> {
+    // Whether an image declares a volume at a path. `None` means that the image is unknown, which proves nothing.
     let declares = |image: Option<&ImagePaths>, target: &str| {
         image.map(|image| image.paths.iter().any(|path| Path::new(path) == Path::new(target)))
     };
@@ -109,6 +111,8 @@ fn check_use<'d>(
     let mut added = additions.iter().filter(|new| {
         new.kind() != Kind::ImageVolume || declares(old_image, &new.target) == Some(false)
     });
+
+    // The new image keeps its data at another path than the old image.
     if has_lost_declaration
         && let Some(new) = added.clone().find(|new| new.kind() == Kind::ImageVolume)
     {
@@ -119,6 +123,7 @@ fn check_use<'d>(
         return Some(LeftData::at_old_path(service, old, LossCause::OtherPlace));
     }
 
+    // The old data is still mounted, but a new mount inside it can hide a part.
     let covering =
         added.find(|new| Path::new(&new.target).starts_with(&old.target) && !is_part_of(new, old));
     covering.map(|new| at_new_path(new, LossCause::MountBelow))
@@ -231,6 +236,7 @@ impl<'d> LeftData<'d> {
             .with_remedy(self.remedy(cluster))
     }
 
+    /// Tells the user how the service gets its old data back.
     fn remedy(&self, cluster: &DataSnapshot) -> String {
         let DataUse { location, target, .. } = self.old;
 
@@ -257,7 +263,8 @@ impl<'d> LeftData<'d> {
             LossCause::OtherPlace => {
                 let mounting =
                     format!("to use that data, mount a volume with `name: {location}` at {target}");
-                [mounting].into_iter().chain(self.copy_advice(cluster)).collect()
+                let copying = self.copy_advice(cluster).unwrap_or_default();
+                format!("{mounting}{copying}")
             }
         }
     }
