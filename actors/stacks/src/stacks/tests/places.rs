@@ -115,3 +115,16 @@ fn stored_request_succeeds_although_a_new_plan_refuses_it() {
 
     assert_eq!(rig.view.state::<Stack>(STACK), before);
 }
+
+#[test]
+fn repetition_stores_nothing_if_the_stack_is_removed_before_its_commit() {
+    let mut rig = StackRig::new();
+    let request = pinned_request(&mut rig, "n1");
+    rig.submit_project(request.clone(), prepared_as(&request, with_home("n1")), &admin()).unwrap();
+    let repetition = rig.plan_project(request, PreparedDeployment::default(), &admin()).unwrap();
+    rig.write(|tx, _| tx.remove_state::<Stack>(STACK).map_err(Error::Store)).unwrap();
+
+    rig.write(|tx, _| repetition.commit(tx)).unwrap();
+
+    assert_eq!(rig.view.state::<Stack>(STACK), None);
+}

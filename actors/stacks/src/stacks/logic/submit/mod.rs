@@ -50,6 +50,8 @@ use crate::control::Error;
 pub struct Submission {
     name: String,
     ticket: DeploymentTicket,
+    /// Whether the request was stored already when the submission was prepared. It then has no plan to store.
+    is_repeated: bool,
     /// The ticket that the stack had when the submission was prepared.
     previous_ticket: Option<DeploymentTicket>,
     revision: StackRevision,
@@ -97,6 +99,7 @@ impl Submission {
         };
         Ok(Self {
             name: stack.name.clone(),
+            is_repeated: is_stored(stack, &ticket),
             ticket,
             previous_ticket: stack.ticket.clone(),
             revision,
@@ -136,7 +139,7 @@ impl Submission {
     /// if no service changes, so that a deployment which began earlier is still refused.
     pub fn commit(self, tx: &mut Transaction) -> Result<(), Error> {
         let mut stack = stored_or_empty(tx, &self.name);
-        if is_stored(&stack, &self.ticket) {
+        if self.is_repeated || is_stored(&stack, &self.ticket) {
             return Ok(());
         }
 
