@@ -16,8 +16,9 @@ const ADD_ALL: &str = "swarmctl node add --use --name prod root@a deploy@b root@
 
 const UPGRADE_WITH_KEPT_STATE: &str = "XDG_STATE_HOME=$PWD/kept swarmctl node upgrade";
 
-/// No node can run its service, so its rollout does not end.
-const WAITING_STACK: &str = "services: {web: {image: busybox, deploy: {placement: {constraints: [node.hostname==absent]}}}}";
+/// Its rollout waits for the end of the job.
+const WAITING_STACK: &str =
+    "services: {job: {image: host, command: sleep 1000, deploy: {mode: replicated-job}}}";
 
 const PROJECT: &str = "
 services:
