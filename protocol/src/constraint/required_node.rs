@@ -1,4 +1,4 @@
-//! Which node the constraints of a spec demand by its ID, whoever has written them.
+//! Which node the constraints of a spec demand by its ID. The pin and the constraints of a user count alike.
 
 use crate::wire::{ServiceSpec, TaskSpec};
 
