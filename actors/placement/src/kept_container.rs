@@ -5,7 +5,6 @@ use actors_state::store::View;
 use protocol::{
     docker_api::SocketRole,
     objects::{Service, Task, TaskState},
-    swarm::container_exit::Cause,
     wire::{ContainerSpec, TaskSpec},
 };
 use rollout::NAMESPACE_LABEL;
@@ -34,7 +33,6 @@ pub fn predecessor<'v>(view: &'v View, task: &Task) -> Option<&'v Task> {
         && !task.spec.container().is_some_and(names_its_task)
         && !is_forced_to_change(view, service, earlier, task)
         && !runs_beside(service, earlier, task)
-        && !keeps_crashing(earlier)
         && !has_failed_without_request(earlier, task)
         && !has_new_data(view, earlier, task);
     is_kept.then_some(earlier)
@@ -61,7 +59,6 @@ pub fn awaits_takeover(view: &View, ended: &Task) -> bool {
         && keeps_settings
         && !is_always_new
         && !is_replaced
-        && !keeps_crashing(ended)
         && !has_new_data(view, ended, ended)
 }
 
@@ -128,14 +125,6 @@ fn runs_beside(service: &Service, earlier: &Task, task: &Task) -> bool {
     is_earlier_wanted && (may_start || service.spec.has_overlapping_tasks())
 }
 
-/// Whether a container is not ready again after a crash. Its own files may be the cause, such as a stale PID file.
-fn keeps_crashing(task: &Task) -> bool {
-    let Some(restarts) = task.restarts() else { return false };
-    let has_crashed = restarts.last_exit.as_ref().is_some_and(|exit| exit.cause() == Cause::Crash);
-
-    restarts.is_in_progress() && has_crashed
-}
-
 /// Whether the restart policy replaces a failed task, as opposed to a user who has asked for another start.
 fn has_failed_without_request(earlier: &Task, task: &Task) -> bool {
     let has_failed = [TaskState::FAILED, TaskState::REJECTED].contains(&earlier.status.state);
@@ -171,7 +160,7 @@ mod tests {
     use protocol::{
         swarm::{
             ContainerExit, ContainerRestarts, ProjectData, RestartCounters, VolumeRecord,
-            container_restarts::Phase,
+            container_exit::Cause, container_restarts::Phase,
         },
         wire::{
             self, Annotations, ContainerStatus, Mount, ServiceSpec, UpdateConfig, mount::Type,
@@ -318,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn container_that_keeps_crashing_is_replaced() {
+    fn container_that_keeps_crashing_is_kept() {
         let mut succession = Succession::new();
         let exit = ContainerExit { cause: Cause::Crash.into(), ..Default::default() };
         let restarts = ContainerRestarts {
@@ -329,7 +318,7 @@ mod tests {
         let container = succession.old.status.container.as_mut().unwrap();
         Arc::make_mut(container).restarts = Some(Box::new(restarts));
 
-        assert!(!succession.keeps_container());
+        assert!(succession.keeps_container());
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::orchestrator::{
     task::{creation_order, has_other_node, is_serving, is_wanted},
 };
 
-/// How long a container keeps crashing before a new one is tried.
+/// How long a container keeps crashing before another node is tried.
 const CRASH_LOOP_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// Whether a task must end, as if its node had reported a failure.
@@ -36,7 +36,9 @@ fn can_leave_broken_engine(view: &View, task: &Task) -> bool {
 
 /// Whether the node may be why a container does not come back, although the node reports no fault.
 pub(super) fn needs_other_node(view: &View, task: &Task) -> bool {
-    is_hopeless(view, task) || (task.has_stalled_restart() && has_other_node(view, task))
+    let does_not_come_back = is_hopeless(view, task) || task.has_stalled_restart();
+
+    does_not_come_back && has_other_node(view, task)
 }
 
 /// Whether a container has long kept crashing, and has either never worked or has fellow replicas that do.

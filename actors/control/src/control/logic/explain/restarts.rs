@@ -66,8 +66,9 @@ pub(super) fn awaited(view: &View, task: &Task) -> Option<String> {
 /// Returns the reason of a task whose container crashes again and again. A file in it, such as a PID file, may be why.
 pub(super) fn crash_loop(task: &Task) -> Option<String> {
     let keeps_crashing = task.is_restarting() && task.restarts()?.quick_crashes > 1;
-    keeps_crashing
-        .then(|| format!("{}; `swarmctl restart` gives it a new container", task.status.err))
+    keeps_crashing.then(|| {
+        format!("{}; `swarmctl up --force-recreate` gives it a new container", task.status.err)
+    })
 }
 
 /// Adds the restarts of the slot to the explanation of a task.
