@@ -163,24 +163,25 @@ impl ProjectFiles {
         files
     }
 
-    /// Returns the names of the services that `--profile` leaves out. The set is empty without that flag.
-    pub(super) fn services_of_other_profiles(&self) -> Result<BTreeSet<String>, Error> {
-        if self.selection.profile.is_empty() {
+    /// Returns the keys of the services whose profiles are not active.
+    pub(super) fn keys_of_other_profiles(&self) -> Result<BTreeSet<String>, Error> {
+        if self.has_profile_flag() {
+            let outline = self.load_with(&Options { has_only_named: true, ..self.options()? })?;
+            return Ok(outline.keys_of_other_profiles().clone());
+        }
+
+        // As under Compose, `-p` alone means the whole project, whatever files this folder has.
+        if self.has_project_name() && self.file.is_empty() {
             return Ok(BTreeSet::new());
         }
-        Ok(self.stack_without_warnings()?.inactive_services)
+
+        // A project that `-p` or a variable names can be stopped and removed without readable files.
+        let Ok(Some(outline)) = self.outline() else { return Ok(BTreeSet::new()) };
+        Ok(outline.keys_of_other_profiles().clone())
     }
 
-    /// Like `services_of_other_profiles`, but returns `None` if `-p` names a project whose files are not here.
-    pub(super) fn services_of_other_profiles_if_known(
-        &self,
-    ) -> Result<Option<BTreeSet<String>>, Error> {
-        let has_profiles = !self.selection.profile.is_empty();
-        if has_profiles && self.project_name.is_some() && self.outline()?.is_none() {
-            return Ok(None);
-        }
-
-        self.services_of_other_profiles().map(Some)
+    pub(super) fn has_profile_flag(&self) -> bool {
+        !self.selection.profile.is_empty()
     }
 
     /// Returns the stack of the files for a command that deploys nothing.

@@ -12,13 +12,20 @@ use crate::{
 /// The maximum number of unknown profiles that warnings name.
 const NAMED_MAX: usize = 10;
 
+/// The services that a command leaves out.
+pub(super) struct InactiveServices {
+    pub(super) services: Mapping,
+    /// The keys of those that no active profile selects. The others are left out because the command names services.
+    pub(super) keys_of_other_profiles: BTreeSet<String>,
+}
+
 /// Removes and returns the inactive services. The secrets and configs that only they use are dropped.
 pub(super) fn remove_inactive(
     root: &mut Node,
     options: &Options,
     variables: &Variables,
     context: &mut Context<'_>,
-) -> Result<Mapping, Diagnostic> {
+) -> Result<InactiveServices, Diagnostic> {
     let mut profiles = options.profiles.clone();
     if profiles.is_empty() {
         profiles.extend(variables.get("COMPOSE_PROFILES").map(str::to_owned));
@@ -26,6 +33,8 @@ pub(super) fn remove_inactive(
     profiles.extend(profiles_of(root, |key| options.named_services.contains(key)));
 
     let mut inactive = select_profiles(root, &profiles.join(","), context)?;
+    let keys_of_other_profiles = inactive.keys().cloned().collect();
+
     if options.has_only_named
         && let Some(services) = root.get_mut("services").and_then(Node::as_map_mut)
     {
@@ -34,7 +43,7 @@ pub(super) fn remove_inactive(
     }
 
     remove_inactive_payloads(root, &inactive);
-    Ok(inactive)
+    Ok(InactiveServices { services: inactive, keys_of_other_profiles })
 }
 
 /// Returns the profiles of the services whose keys are wanted. `select_profiles` reports invalid ones.

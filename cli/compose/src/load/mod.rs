@@ -55,8 +55,9 @@ pub struct Options {
 pub struct Project<'r> {
     pub(crate) root: Node,
     pub(crate) context: Context<'r>,
-    /// The services that no active profile selects. They are not in `root`.
+    /// The services that the profiles or the command leave out. They are not in `root`.
     pub(crate) inactive: Mapping,
+    keys_of_other_profiles: BTreeSet<String>,
     /// The folder of the first file.
     pub(crate) folder: PathBuf,
     /// The profiles that any service has.
@@ -75,6 +76,11 @@ impl Project<'_> {
     pub fn service_keys(&self) -> impl Iterator<Item = &String> {
         let active = self.root.get("services").and_then(Node::as_map);
         active.into_iter().chain([&self.inactive]).flat_map(Mapping::keys)
+    }
+
+    /// Returns the keys of the services that no active profile selects.
+    pub fn keys_of_other_profiles(&self) -> &BTreeSet<String> {
+        &self.keys_of_other_profiles
     }
 
     /// Returns one compose file with the same meaning.
@@ -152,5 +158,14 @@ fn read<'r>(
             environment::inline_files(service)?;
         }
     }
-    Ok(Project { root, context, inactive, folder, profiles, variables: scope.variables.all() })
+
+    Ok(Project {
+        root,
+        context,
+        inactive: inactive.services,
+        keys_of_other_profiles: inactive.keys_of_other_profiles,
+        folder,
+        profiles,
+        variables: scope.variables.all(),
+    })
 }

@@ -1,4 +1,4 @@
-//! Decides which services of a project `down` removes.
+//! Decides which services of a project `down` removes, and which ones a command without names leaves alone.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,11 @@ use protocol::{
 use swarm_client::{Error, object::service::name};
 
 use super::target::DeployedProject;
-use crate::stack::{files::ProjectFiles, objects, project::file_key};
+use crate::stack::{
+    files::ProjectFiles,
+    objects::{self, spec_of},
+    project::file_key,
+};
 
 /// The part of a project that the user has selected for removal.
 pub(super) enum SelectedPart {
@@ -38,11 +42,16 @@ impl RemovalScope<'_> {
             return project.selected(self.keys).map(SelectedPart::Services);
         }
 
-        let Some(of_other_profiles) = self.files.services_of_other_profiles_if_known()? else {
+        let has_profile_without_files = self.files.has_profile_flag()
+            && self.files.has_project_name()
+            && self.files.outline()?.is_none();
+        if has_profile_without_files {
             let message = "no compose file was found: --profile is ignored, and `down` applies to all services";
             findings.push(FindingCode::IneffectiveFlag.general(message));
             return Ok(SelectedPart::WholeProject);
-        };
+        }
+
+        let of_other_profiles = self.services_of_other_profiles(project)?;
         let of_other_files = self.services_of_other_files(project, record)?;
 
         let mut selected = project.services.clone();
@@ -65,6 +74,31 @@ impl RemovalScope<'_> {
             return Ok(SelectedPart::WholeProject);
         }
         Ok(SelectedPart::Services(selected))
+    }
+
+    /// Returns the deployed services whose profiles are not active, with the jobs of their hooks. A service that only `run`
+    /// has used is not among them: it has no container, and would keep `down` from removing the networks.
+    pub(super) fn services_of_other_profiles(
+        &self,
+        project: &DeployedProject,
+    ) -> Result<BTreeSet<String>, Error> {
+        let keys = self.files.keys_of_other_profiles()?;
+        let mut others = BTreeSet::new();
+
+        for key in &keys {
+            let service_name = compose::project_service_name(&project.name, key);
+            let deployed = project.named(&service_name);
+            if deployed.is_some_and(|service| !spec_of(service).is_placeholder()) {
+                others.insert(service_name);
+            }
+        }
+
+        for job in &project.services {
+            if spec_of(job).hook_owner().is_some_and(|owner| others.contains(owner)) {
+                others.insert(name(job).to_owned());
+            }
+        }
+        Ok(others)
     }
 
     /// Returns the deployed services that the files of `-f` neither define, nor are known to have defined.

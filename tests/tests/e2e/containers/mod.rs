@@ -32,6 +32,7 @@ mod project_rollbacks;
 mod project_routes;
 mod project_starts;
 mod project_stops;
+mod project_untouched;
 mod project_viewers;
 mod proxy;
 mod redis;

@@ -28,7 +28,7 @@ pub(super) async fn chosen_services(
     let record =
         objects::stored_stack(&mut project.client, &project.name).await?.data.unwrap_or_default();
     let scope = RemovalScope { files, keys, with_orphans: false };
-    let mut others = files.services_of_other_profiles()?;
+    let mut others = scope.services_of_other_profiles(project)?;
     others.extend(scope.services_of_other_files(project, &record)?);
 
     services.retain(|service| !others.contains(name(service)));
