@@ -14,6 +14,7 @@ mod bench;
 mod blank_servers;
 mod checks;
 mod churn;
+mod cluster_status;
 mod commands;
 mod comparison;
 mod compose_cases;

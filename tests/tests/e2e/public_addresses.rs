@@ -9,7 +9,6 @@ use crate::{
     network::Network,
     swarm,
     volume_data::{assert_has, said},
-    volumes::await_output,
 };
 
 const ENCRYPTS: &str = "Encryption of all networks: on";
@@ -102,15 +101,15 @@ fn stored_cluster_stays_unencrypted_and_lists_its_public_nodes() {
     manager.kill();
     manager.launch_with(&["--data-path-addr", &public(0)]);
 
-    await_output(&manager, "cluster status", "a public data path address: h0");
+    manager.await_cluster_status("a public data path address: h0");
     assert!(!manager.swarmctl("cluster inspect default").contains(ENCRYPTS));
 
     let worker = idle_daemon_on(&network, 1);
     worker.swarmctl(&format!("cluster join --token {token} {}", public(0)));
-    await_output(&manager, "cluster status", "a public data path address: h0, h1");
+    manager.await_cluster_status("a public data path address: h0, h1");
 
     manager.swarmctl("cluster update --encrypt-networks");
-    assert!(!manager.swarmctl("cluster status").contains("public"));
+    assert!(!manager.cluster_status().contains("public"));
 }
 
 #[test]
@@ -123,8 +122,8 @@ fn public_docker_engine_is_admitted_and_listed() {
 
     engine.docker(&format!("swarm join --token {token} {}:4242", public(0)));
 
-    await_output(&manager, "cluster status", "these Docker engines have a public address");
+    manager.await_cluster_status("these Docker engines have a public address");
 
     manager.swarmctl("cluster update --encrypt-networks=false");
-    assert!(!manager.swarmctl("cluster status").contains("public"));
+    assert!(!manager.cluster_status().contains("public"));
 }

@@ -186,7 +186,7 @@ fn second_replica_of_a_database_is_refused_by_every_interface() {
     confirm_action(&ui, "/services/shop_db/scale?replicas=2");
     machine.manager.await_replicas("shop_db", "2/2");
 
-    let status = machine.manager.output_or_error("cluster status").unwrap_or_else(|text| text);
+    let status = machine.manager.cluster_status();
     assert_has(&status, "shop_db: its replicas can write to the same files");
     machine.run("scale db=3");
 

@@ -84,11 +84,11 @@ fn new_port_of_a_database_is_refused_until_it_is_accepted_or_confirmed() {
         project.run(&format!("{deploy} --accept database-port"));
         write_file(&project, "ports: [5432], user: other", "");
         project.run(deploy);
-        assert_has(&project.run("cluster status"), "usual for PostgreSQL");
+        assert_has(&manager.cluster_status(), "usual for PostgreSQL");
 
         write_file(&project, "ports: ['0.0.0.0::5432', '0.0.0.0::6379']", "");
         project.run(deploy);
-        assert!(!project.run("cluster status").contains("usual for"));
+        assert!(!manager.cluster_status().contains("usual for"));
     }
 }
 
@@ -122,13 +122,13 @@ fn what_an_earlier_release_has_ignored_is_listed_until_the_next_change() {
         assert_has(&project.run_with(deploy, 0).1, "gets it with its next change");
     }
     assert_eq!(project.versions("shop"), versions);
-    let status = project.run("cluster status");
+    let status = manager.cluster_status();
     assert_has(&status, "127.0.0.1::80; internal: true of the network shop_default");
 
     write_file(&project, &format!("{port}, user: other"), "internal: true");
     project.run(deploy);
     assert_has(&project.json("service inspect shop_db").to_string(), "0:80/tcp=127.0.0.1");
-    assert!(!project.run("cluster status").contains("127.0.0.1::80"));
+    assert!(!manager.cluster_status().contains("127.0.0.1::80"));
 }
 
 /// Runs a deployment with the programs of the last release, and then upgrades their manager.
