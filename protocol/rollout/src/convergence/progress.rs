@@ -53,7 +53,8 @@ impl ProgressTracker {
         Self { ends: TaskExits::since(written), awaited: written, ..Self::default() }
     }
 
-    /// Evaluates a snapshot. `now` is the time since the start of the wait.
+    /// Decides from the latest snapshot of a service whether the wait for it succeeds, fails or goes on. `now` is the time
+    /// since the start of the wait.
     pub fn update(&mut self, seen: &ServiceSnapshot, now: Duration) -> Step {
         self.ends.count(seen);
         // This comes first, because the updater takes a quick exit for a failure.
@@ -63,10 +64,7 @@ impl ProgressTracker {
 
         self.discount_outage(now);
 
-        let version = seen.service.spec_version.map(|version| version.index);
-        self.awaited = self.awaited.or(version);
-        let is_awaited_version = self.awaited == version;
-        if let Some(why) = update::failure(&seen.service, is_awaited_version) {
+        if let Some(why) = self.update_failure(seen) {
             return Step::Failed(why);
         }
 
@@ -75,15 +73,29 @@ impl ProgressTracker {
         if waits_for_others && seen.is_up() {
             return Step::Done;
         }
+
         // The leader judges canaries by its own deadlines, so this wait measures no time meanwhile.
-        if seen.service.trial().is_some()
-            && let Some(message) = update::in_progress(&seen.service)
-        {
+        let has_canaries = seen.service.trial().is_some();
+        if has_canaries && let Some(message) = update::in_progress(&seen.service) {
             self.up = None;
             self.stuck = None;
             return Step::Wait(message.to_owned());
         }
 
+        self.judge_tasks(seen, now)
+    }
+
+    /// Returns why the update of the service has failed, if it has. The first snapshot fixes the version that is awaited.
+    fn update_failure(&mut self, seen: &ServiceSnapshot) -> Option<String> {
+        let version = seen.service.spec_version.map(|version| version.index);
+        self.awaited = self.awaited.or(version);
+
+        let is_awaited_version = self.awaited == version;
+        update::failure(&seen.service, is_awaited_version)
+    }
+
+    /// Decides by the tasks of a service, and measures how long they have been stuck or have been running.
+    fn judge_tasks(&mut self, seen: &ServiceSnapshot, now: Duration) -> Step {
         let verdict = evaluate(seen, &self.ends);
         let has_restarted = self.record_restarts(seen);
         // The stable period begins again after any interruption.
