@@ -184,7 +184,11 @@ fn hash_of(path: &Path) -> io::Result<Digest> {
     }
 }
 
-/// Writes a tar archive whose top entry is a file or folder. `edit` can change each header.
+/// Writes a tar archive of the file or folder `top`, which has the name [`FILL_FOLDER`] there. `edit` can change the header of
+/// each entry from the disk.
+///
+/// `mount_points` are the folders in `top`, as relative paths, over which the container gets other mounts. They are archived
+/// empty, also if `top` lacks them.
 fn archive<W: Write>(
     top: &Path,
     mount_points: &[PathBuf],
@@ -192,29 +196,16 @@ fn archive<W: Write>(
     mut edit: impl FnMut(&mut Header, &Metadata) -> io::Result<()>,
 ) -> io::Result<W> {
     let mut archive = Builder::new(output);
-    walk(top, mount_points, |WalkedEntry { path, name, metadata }| {
+
+    walk(top, mount_points, |entry| {
         let mut header = Header::new_gnu();
-        header.set_metadata(metadata);
-        edit(&mut header, metadata)?;
+        header.set_metadata(&entry.metadata);
+        edit(&mut header, &entry.metadata)?;
 
-        if metadata.is_symlink() {
-            return archive.append_link(&mut header, name, path.read_link()?);
-        }
-        if metadata.is_dir() {
-            return archive.append_data(&mut header, name, io::empty());
-        }
-
-        let mut data = File::open(path)?.take(metadata.len());
-        archive.append_data(&mut header, name, &mut data)?;
-        let has_shrunk = data.limit() > 0;
-        if has_shrunk {
-            return Err(io::Error::other("it changed while it was being read; try again"));
-        }
-        Ok(())
+        append_entry(&mut archive, header, entry)
     })?;
 
-    // Each mount point gets an empty folder, over which the live data is mounted.
-    for folder in missing_folders(top, mount_points) {
+    for folder in folders_for_mounts(top, mount_points) {
         let mut header = Header::new_gnu();
         header.set_metadata_in_mode(&top.metadata()?, HeaderMode::Deterministic);
         archive.append_data(&mut header, Path::new(FILL_FOLDER).join(folder), io::empty())?;
@@ -222,8 +213,32 @@ fn archive<W: Write>(
     archive.into_inner()
 }
 
+/// Adds a link, a folder without its content, or a file to an archive.
+fn append_entry<W: Write>(
+    archive: &mut Builder<W>,
+    mut header: Header,
+    WalkedEntry { path, name, metadata }: &WalkedEntry,
+) -> io::Result<()> {
+    if metadata.is_symlink() {
+        return archive.append_link(&mut header, name, path.read_link()?);
+    }
+    if metadata.is_dir() {
+        return archive.append_data(&mut header, name, io::empty());
+    }
+
+    // The header states the length, so exactly that many bytes must follow.
+    let mut data = File::open(path)?.take(metadata.len());
+    archive.append_data(&mut header, name, &mut data)?;
+
+    let has_shrunk = data.limit() > 0;
+    if has_shrunk {
+        return Err(io::Error::other("it changed while it was being read; try again"));
+    }
+    Ok(())
+}
+
 /// Returns the mount points, and the folders around them that `top` lacks. Each folder precedes its content.
-fn missing_folders<'p>(top: &Path, mount_points: &'p [PathBuf]) -> BTreeSet<&'p Path> {
+fn folders_for_mounts<'p>(top: &Path, mount_points: &'p [PathBuf]) -> BTreeSet<&'p Path> {
     let around = mount_points.iter().flat_map(|point| point.ancestors());
     let absent = around.filter(|folder| !top.join(folder).exists());
 
