@@ -1,7 +1,7 @@
 //! Only the leader's plan decides on the record of a project, and on the facts of its pins and mounts.
 
 use actors_state::store;
-use protocol::swarm::{RevisionKind, ServicePlaces};
+use protocol::swarm::{PreparationRefusal, RevisionKind, ServicePlaces};
 
 use super::*;
 
@@ -24,6 +24,19 @@ fn specs_that_were_finished_for_another_node_are_refused() {
     let refusal = rig.submit_project(request, prepared, &admin()).unwrap_err().to_string();
 
     assert!(refusal.ends_with("try again"), "{refusal}");
+}
+
+#[test]
+fn refusal_of_the_second_plan_keeps_its_reason() {
+    let mut rig = StackRig::new();
+    let request = pinned_request(&mut rig, "n1");
+    let mut prepared = PreparedDeployment::default();
+    let reason = "its node was removed".to_owned();
+    prepared.preparation.refusal = Some(PreparationRefusal { service: "a_web".into(), reason });
+
+    let refusal = rig.submit_project(request, prepared, &admin()).unwrap_err().to_string();
+
+    assert!(refusal.ends_with("a_web: its node was removed"), "{refusal}");
 }
 
 #[test]

@@ -10,7 +10,8 @@ use prost_types::Timestamp;
 use protocol::{
     release::ClientProgram,
     swarm::{
-        ComposeService, DeployStackRequest, ProjectRecord, Relocation, RevisionAuthor, StackService,
+        ComposeService, DeployStackRequest, PreparationRefusal, ProjectRecord, Relocation,
+        RevisionAuthor, StackService,
     },
     wire::ServiceSpec,
 };
@@ -50,6 +51,15 @@ pub fn stored_places(view: &View, project: &str) -> ProjectRecord {
 fn outdated_plan() -> Error {
     let text = "nothing was deployed, because the data of the project or its nodes have just changed: try again";
     Error::FailedPrecondition(text.to_owned())
+}
+
+/// Passes on why a later plan has refused what the first one had accepted.
+fn refused_plan(refusal: &PreparationRefusal) -> Error {
+    let PreparationRefusal { service, reason } = refusal;
+    let concerns_project = service.is_empty();
+
+    let text = if concerns_project { reason.clone() } else { format!("{service}: {reason}") };
+    Error::FailedPrecondition(text)
 }
 
 impl Submission {
@@ -100,8 +110,8 @@ impl Submission {
         }
 
         check_not_overtaken(view, &stack, &ticket)?;
-        if prepared.preparation.refusal.is_some() {
-            return Err(outdated_plan());
+        if let Some(refusal) = &prepared.preparation.refusal {
+            return Err(refused_plan(refusal));
         }
         adopt_places(&mut request.services, &prepared.preparation.services)?;
 
