@@ -30,14 +30,13 @@ const READ_BY_ALL: u32 = 0o004;
 const PASSWD_BYTES_MAX: usize = 1 << 20;
 
 impl TaskContainer {
-    /// Brings the task's version of each sent folder into its volume. A one-off run takes the files as they are.
+    /// Brings the task's version of each sent folder into its volume.
     pub(super) async fn update_sent_folders(&self) -> Result<(), ExecutorError> {
-        if !self.task.is_of_project() {
-            return Ok(());
-        }
-        let Some(service) = &self.task.service_annotations else { return Ok(()) };
+        // The job of a one-off run belongs to no project.
+        let is_of_project = self.task.is_of_project();
+        let service = self.task.service_annotations.as_ref().filter(|_| is_of_project);
+        let restoration = self.task.facts().folder_restoration.filter(|_| is_of_project);
 
-        let restoration = self.task.facts().folder_restoration;
         let mut remarks = Vec::new();
         for fill in self.task.instructions().volume_fills() {
             // A deployer may name any volume in the instruction, but mount only some.
@@ -50,7 +49,7 @@ impl TaskContainer {
             }
 
             let wish = TaskWish {
-                service: service.name.clone(),
+                service: service.map(|service| service.name.clone()),
                 image: fill.image.to_owned(),
                 restoration: restoration.unwrap_or_default(),
             };

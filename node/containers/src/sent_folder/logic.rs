@@ -18,7 +18,8 @@ const OTHER_IMAGES_MAX: usize = 8;
 /// The content that a starting task asks for.
 #[derive(Clone)]
 pub(crate) struct TaskWish {
-    pub(crate) service: String,
+    /// `None` for a one-off run. It has no earlier version to leave, so it brings only an announced image.
+    pub(crate) service: Option<String>,
     pub(crate) image: String,
     /// The value of the label with which a rollback restores folders; 0 without it.
     pub(crate) restoration: u64,
@@ -50,7 +51,8 @@ pub(super) fn need(record: &SentFolderRecord, wish: &TaskWish, unix_seconds: u64
         return Need::Nothing;
     }
 
-    let leaves_present_image = record.users.contains(&wish.service);
+    let leaves_present_image =
+        wish.service.as_ref().is_some_and(|service| record.users.contains(service));
     let is_restoration = wish.restoration > record.restoration;
     let was_interrupted = record.image.is_empty();
 
@@ -65,11 +67,12 @@ pub(super) fn note_wish(record: &mut SentFolderRecord, wish: &TaskWish) {
     record.announcement.take_if(|announced| announced.image == wish.image || is_restoration);
     record.restoration = record.restoration.max(wish.restoration);
 
-    let is_listed = record.users.contains(&wish.service);
+    let Some(service) = &wish.service else { return };
+    let is_listed = record.users.contains(service);
     if record.image != wish.image {
-        record.users.retain(|user| *user != wish.service);
+        record.users.retain(|user| user != service);
     } else if !is_listed && record.users.len() < USERS_MAX {
-        record.users.push(wish.service.clone());
+        record.users.push(service.clone());
     }
 }
 

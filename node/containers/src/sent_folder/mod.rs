@@ -128,10 +128,15 @@ pub(crate) async fn update(
 
     let download = Layer::download(&node.config.images, &wish.image, folder.beside(), u64::MAX);
     let layer = download.await.map_err(failed)?;
+    let is_run = wish.service.is_none();
     let change =
         move |folder: &VolumeFolder| folder.change(&wish, &layer, &confinement, unix_seconds());
     match blocking(&folder, change).await {
-        Ok(conflicts) => Ok(describe_conflicts(volume, &conflicts)),
+        Ok(conflicts) => match describe_conflicts(volume, &conflicts) {
+            // A service is better off with old files than stopped, but a migration is not.
+            Some(remark) if is_run => Err(ExecutorError::Failed(remark)),
+            remark => Ok(remark),
+        },
         // The daemon of a rootless engine may not touch the files of other users, and waiting would not change that.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             Ok(Some(format!("volume {volume} has not got all its files: {error}")))

@@ -64,7 +64,7 @@ fn layer(version: &str) -> Layer {
 }
 
 fn wish(service: &str, version: &str) -> TaskWish {
-    TaskWish { service: service.into(), image: version.into(), restoration: 0 }
+    TaskWish { service: Some(service.into()), image: version.into(), restoration: 0 }
 }
 
 struct TestVolume {
@@ -370,4 +370,18 @@ fn layer_with_a_path_outside_its_folder_is_refused() {
 
         assert!(error.to_string().ends_with("is outside its folder"), "{error}");
     }
+}
+
+#[test]
+fn run_brings_an_announced_version_which_an_older_task_does_not_undo() {
+    let volume = TestVolume::filled_with("app=1");
+    let run = |version: &str| TaskWish { service: None, image: version.into(), restoration: 0 };
+    volume.announce("app=2", false);
+
+    volume.start_with(&run("app=2"), NOW);
+    assert_eq!(volume.files(), "app=2");
+
+    volume.start("web", "app=1");
+    volume.start_with(&run("app=1"), NOW);
+    assert_eq!(volume.files(), "app=2");
 }
