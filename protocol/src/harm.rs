@@ -12,6 +12,7 @@ pub const CODES: &[FindingCode] = &[
     FindingCode::DataLeftBehind,
     FindingCode::DatabasePort,
     FindingCode::MiddlewareBypassed,
+    FindingCode::MountElsewhere,
     FindingCode::ProjectNamesake,
     FindingCode::RestrictionRemoved,
     FindingCode::SecondWriter,

@@ -59,7 +59,7 @@ pub(super) struct DeployOptions {
     /// Whether builds show only their errors.
     #[arg(skip)]
     pub(super) has_quiet_builds: bool,
-    /// Whether the deployment prepares a run. It then leaves standard output and the folders of running tasks alone.
+    /// Whether the deployment prepares a run. It then leaves standard output alone.
     #[arg(skip)]
     pub(super) is_for_run: bool,
     /// Whether only the files of a project are sent, for `restart`.

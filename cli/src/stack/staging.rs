@@ -57,6 +57,10 @@ pub(super) async fn stage(
     let specs = Box::pin(write_inputs(client, stack, options, &mut report)).await;
 
     report.findings.retain(is_shown);
+    if specs.is_err() {
+        // No task will start, so no file is replaced.
+        report.findings.retain(|finding| finding.code != FindingCode::FolderChanged.name());
+    }
     text::findings::print(&report.findings);
     specs
 }

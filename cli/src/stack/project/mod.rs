@@ -18,6 +18,7 @@ mod pack;
 mod peer_names;
 mod preparation;
 mod pulled;
+mod run_checkout;
 mod sent;
 mod sent_folders;
 mod stale_mounts;
@@ -38,6 +39,7 @@ pub(super) use self::{
     image_volumes::ImageVolumes,
     origin::{file_key, is_last_checkout},
     pulled::PulledServices,
+    run_checkout::check_run_checkout,
 };
 use self::{
     data_facts::LocalData, facts::FactSources, named_images::Deployed, sent_folders::SentFolders,
@@ -121,9 +123,8 @@ pub(super) async fn prepare(
     Box::pin(images.assign_mounted_images(stack, running, options.image_resolution())).await?;
     sent_folders.send(&mut images, stack, &plan, running).await?;
     if options.is_for_run {
-        let runs = objects::runs_of(images.client, running).await?;
-        let tasks_with_runs = objects::tasks(images.client, &[running, &runs].concat()).await?;
-        sent_folders.check_unmounted(&tasks_with_runs)?;
+        let role = || run_checkout::role_of(&folder, stored);
+        sent_folders.check_for_run(images.client, running, role).await?;
     }
     findings.append(&mut images.findings);
 

@@ -27,6 +27,11 @@ pub(crate) fn is_last_checkout(folder: &Path, last: &ProjectOrigin) -> bool {
         && (has_identity || present.folder == last.folder)
 }
 
+/// Whether this machine has the folder of an origin at its recorded path.
+pub(super) fn still_exists(origin: &ProjectOrigin) -> bool {
+    identity(Path::new(&origin.folder)).as_ref() == Some(&origin.folder_identity)
+}
+
 /// The inode alone would not identify a folder, because file systems reuse it at once.
 fn identity(folder: &Path) -> Option<String> {
     let metadata = folder.metadata().ok()?;
@@ -83,10 +88,9 @@ pub(super) fn is_named_after(project: &str, folder: &str) -> bool {
 
 /// Whether the `last` folder of a project is an unrelated one of its name, and still exists. CI jobs leave such folders.
 pub(super) fn has_namesake(project: &str, last: &ProjectOrigin, present: &ProjectOrigin) -> bool {
-    let exists = identity(Path::new(&last.folder)).as_ref() == Some(&last.folder_identity);
     let is_other = last.folder_identity != present.folder_identity;
 
-    let is_namesake = exists && is_other && is_named_after(project, &last.folder);
+    let is_namesake = still_exists(last) && is_other && is_named_after(project, &last.folder);
     is_namesake && !pipeline::is_ci() && !are_clones(&last.folder, &present.folder)
 }
 

@@ -9,6 +9,7 @@ pub mod database_ports;
 pub mod middlewares;
 pub mod replica_writers;
 pub mod routes;
+pub mod run_data;
 mod snapshot;
 mod steps;
 pub mod unset_variables;

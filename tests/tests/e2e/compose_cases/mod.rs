@@ -39,7 +39,7 @@ const FURTHER_CASES: [&str; 13] = [
     "hook_pre_start_repeats_after_a_change",
     "hook_pre_stop_runs",
     "own_kill_ends_a_service_until_start",
-    "own_cluster_keeps_a_sent_folder_from_a_run",
+    "own_cluster_gives_a_run_the_edits_of_a_sent_folder",
     "own_hook_runs_after_the_old_server_has_stopped",
     "own_restart_shows_edited_files_but_no_other_change",
     "run_starts_only_its_dependencies",

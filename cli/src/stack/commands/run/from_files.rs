@@ -3,15 +3,14 @@
 //! A service that is not deployed yet becomes a *placeholder*, which has no tasks. Its runs, networks and data then belong
 //! to the project as those of any other service do.
 
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use compose::{Condition, Dependencies, Stack, StackService, project_service_name};
 use protocol::{
     container_option::PORT_ADDRESS,
-    finding::FindingCode,
     remedy,
     swarm::{StackRevision, stack_revision::State},
-    wire::{ContainerSpec, Mount, ServiceSpec},
+    wire::{ContainerSpec, ServiceSpec},
 };
 use rollout::health::is_active;
 use swarm_client::{
@@ -20,7 +19,10 @@ use swarm_client::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::Preparation;
+use super::{
+    Preparation,
+    volume_paths::{PlannedPaths, remove_replaced_mounts},
+};
 use crate::{
     connection::Connection,
     service::ApplyOptions,
@@ -30,18 +32,19 @@ use crate::{
         files::{ProjectFiles, file_findings, without_refusals},
         objects::{self, spec_of},
         options::{BuildPolicy, DeployOptions},
+        project::check_run_checkout,
         staging::stage,
     },
     text,
 };
 
 /// Prepares a run of the service `key`: deploys what the run needs, and waits for the dependencies of the service.
-/// Returns the spec that `up` would give the service, with `further_mounts` added.
+/// Returns the spec that `up` would give the service, with those bind mounts that it takes out of `additions`.
 pub(super) async fn prepare(
     project: &mut DeployedProject,
     key: &str,
     flags: &Preparation,
-    further_mounts: Vec<Mount>,
+    additions: &mut ServiceSpec,
     files: &ProjectFiles,
     connection: &Connection,
 ) -> Result<ServiceSpec, Error> {
@@ -55,6 +58,8 @@ pub(super) async fn prepare(
     await_deployment_in_progress(project, &stack, &name).await?;
 
     let mut staging_options = deploy_options(flags, files);
+    let paths = check_mounts(project, &stack, &name, additions, &staging_options).await?;
+
     if project.named(&name).is_none() {
         // The service is not deployed yet, so it is among the prerequisites below, whose deployment builds its image.
         // `stage` must not build the image again.
@@ -69,14 +74,40 @@ pub(super) async fn prepare(
         project.refresh().await?;
     }
 
+    // Staging reports the files that the run replaces, so no wait that can fail may follow it.
+    await_dependencies(project, &wanted.depends_on).await?;
+
     // Only the service of the run is staged, so its spec is the only result.
     stack.retain(|service| service.key == key);
-    add_bind_mounts(&mut stack, further_mounts);
+    paths.add_to(&mut stack, &name);
+    text::findings::print(&paths.findings);
+
     let mut spec = Box::pin(stage(&mut project.client, stack, &staging_options)).await?.remove(0);
     restore_ports(&wanted.spec, &mut spec)?;
-
-    await_dependencies(project, &wanted.depends_on).await?;
     Ok(spec)
+}
+
+/// Takes the paths that need the plan out of `additions`. Fails if the run of the service `name`, or one of its
+/// dependencies in `stack`, could write to the data of another checkout.
+async fn check_mounts(
+    project: &mut DeployedProject,
+    stack: &Stack,
+    name: &str,
+    additions: &mut ServiceSpec,
+    options: &DeployOptions,
+) -> Result<PlannedPaths, Error> {
+    let stored = objects::stored_stack(&mut project.client, &project.name).await?;
+    let folder = stack.project_folder.clone().unwrap_or_default();
+    let paths = PlannedPaths::take(additions, &folder, &stored.places, &project.client);
+
+    let mut as_run = stack.clone();
+    paths.add_to(&mut as_run, name);
+    if let Some(added) = additions.container() {
+        remove_replaced_mounts(&mut as_run, name, &added.mounts);
+    }
+
+    check_run_checkout(&project.client, &as_run, &stored, options)?;
+    Ok(paths)
 }
 
 /// Returns a service with its dependencies. As under Compose, a run has no `pre_start` hooks.
@@ -168,29 +199,6 @@ async fn prerequisites_of_run(
     stack.retain(is_missing);
     stack.drop_unused_payloads();
     Ok(stack)
-}
-
-/// Adds the paths of `--volume` to the only service of a stack, which a context then treats as those of the files.
-fn add_bind_mounts(stack: &mut Stack, mounts: Vec<Mount>) {
-    let folder = stack.project_folder.clone().unwrap_or_default();
-    let container = stack.services[0].spec.container_mut().expect("every service has one");
-
-    for mut mount in mounts {
-        let source = &mount.source;
-        if !Path::new(source).starts_with(&folder) {
-            let message = format!("{source} is a path of the node, and not of this machine");
-            text::findings::print(&[FindingCode::MountElsewhere.general(message)]);
-        } else if !mount.readonly {
-            // What the command writes there would never reach this machine.
-            let finding = FindingCode::FileReadOnly
-                .general(format!("the run gets a read-only copy of {source}"));
-            text::findings::print(&[finding.with_remedy("write results to standard output")]);
-            mount.readonly = true;
-        }
-
-        container.mounts.retain(|own| own.target != mount.target);
-        container.mounts.push(mount);
-    }
 }
 
 /// Gives a staged spec the ports in the files, for `--service-ports`.

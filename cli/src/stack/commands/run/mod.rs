@@ -2,13 +2,10 @@
 
 mod from_files;
 mod overrides;
+mod volume_paths;
 
 use clap::Args;
-use protocol::{
-    compose_container::labels_of_run,
-    swarm::RunOptions,
-    wire::{Mount, ServiceSpec, mount},
-};
+use protocol::{compose_container::labels_of_run, swarm::RunOptions, wire::ServiceSpec};
 use swarm_client::Error;
 
 use self::overrides::Overrides;
@@ -108,10 +105,10 @@ pub(super) async fn run(
         text::report_line(format!("Running the scheduled job {key} as it is deployed"));
     } else {
         // The run gets a job of its own, whose spec is that of the service with the flags applied.
-        let additions = flags.overrides.additions(&project.client, files.outline()?.as_ref())?;
-        run.mounts_local_paths = additions.required_node().is_some();
+        let mut additions = flags.overrides.additions(files.outline()?.as_ref())?;
+        let options = flags.options(&mut project, &key, &mut additions, &files, connection).await?;
 
-        let options = flags.options(&mut project, &key, additions, &files, connection).await?;
+        run.mounts_local_paths = additions.required_node().is_some();
         run.options = Some(Box::new(options));
     }
 
@@ -137,11 +134,6 @@ fn set_entrypoint(run: &mut RunFlags, entrypoint: &str) -> Result<(), Error> {
     Ok(())
 }
 
-fn take_bind_mounts(spec: &mut ServiceSpec) -> Vec<Mount> {
-    let Some(container) = spec.container_mut() else { return Vec::new() };
-    container.mounts.extract_if(.., |mount| mount.r#type() == mount::Type::Bind).collect()
-}
-
 impl RunInProject {
     fn changes_settings(&self) -> bool {
         let Preparation { build, pull, remove_orphans, .. } = self.preparation;
@@ -153,21 +145,21 @@ impl RunInProject {
     }
 
     /// Prepares all that the run needs, and returns what the leader must know of it. `additions` are from the flags.
+    /// They lose the paths that the plan places, and are pinned to this node if any other path remains.
     async fn options(
         &self,
         project: &mut DeployedProject,
         key: &str,
-        mut additions: ServiceSpec,
+        additions: &mut ServiceSpec,
         files: &ProjectFiles,
         connection: &Connection,
     ) -> Result<RunOptions, Error> {
         let mut spec: Option<ServiceSpec> = None;
         let mut labels = labels_of_run(&project.name, key);
-        let sent =
-            if project.client.is_local() { Vec::new() } else { take_bind_mounts(&mut additions) };
-        if project.defined_keys.contains(key) || self.preparation.build || !sent.is_empty() {
+        let sends_paths = !project.client.is_local() && additions.bind_mounts().next().is_some();
+        if project.defined_keys.contains(key) || self.preparation.build || sends_paths {
             spec = Some(
-                from_files::prepare(project, key, &self.preparation, sent, files, connection)
+                from_files::prepare(project, key, &self.preparation, additions, files, connection)
                     .await?,
             );
             labels.extend(spec.as_ref().and_then(ServiceSpec::fresh_start_label_for_run));
@@ -175,9 +167,13 @@ impl RunInProject {
             spec = project.service(key)?.spec.clone();
         }
 
+        if additions.bind_mounts().next().is_some() {
+            additions.add_pin(&project.client.node_id);
+        }
+
         let mut options =
             RunOptions { spec, labels, is_removed: self.rm && self.detach, keeps_aliases: false };
-        self.overrides.apply(&additions, &mut options)?;
+        self.overrides.apply(additions, &mut options)?;
         Ok(options)
     }
 }

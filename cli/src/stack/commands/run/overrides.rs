@@ -13,7 +13,7 @@ use protocol::{
     wire::{ContainerSpec, ServiceSpec, port_config::PublishMode},
 };
 use serde_json::{Value, json};
-use swarm_client::{Client, Error};
+use swarm_client::Error;
 
 /// What errors call that file.
 const FILE_NAME: &str = "the flags";
@@ -47,7 +47,7 @@ pub(super) struct Overrides {
     /// User of the command, as NAME or UID[:GID]
     #[arg(short, long)]
     user: Option<String>,
-    /// Mount a volume or a path; through a context, a path of the project is a read-only copy
+    /// Mount a volume or a path; through a context, a path that holds no data of the project is a read-only copy
     #[arg(short, long, alias = "volumes", value_name = "SOURCE:TARGET")]
     volume: Vec<String>,
     /// Working directory of the command
@@ -69,15 +69,10 @@ impl Overrides {
         *self == Self::default()
     }
 
-    /// Returns a spec with only the ports, mounts, variables and capabilities of the flags. If the spec mounts paths of
-    /// this machine and the client is local, the spec is also pinned to this node.
+    /// Returns a spec with only the ports, mounts, variables and capabilities of the flags.
     ///
     /// The flags have the syntax of a compose file, so they are loaded as a file that exists only in memory.
-    pub(super) fn additions(
-        &self,
-        client: &Client,
-        project: Option<&Project<'_>>,
-    ) -> Result<ServiceSpec, Error> {
+    pub(super) fn additions(&self, project: Option<&Project<'_>>) -> Result<ServiceSpec, Error> {
         let file = self.as_file(project).to_string();
         let reader = |path: &Path| {
             if path.ends_with(FILE_NAME) {
@@ -98,12 +93,7 @@ impl Overrides {
         };
         let name = project.and_then(Project::name).unwrap_or("run");
         let loaded = compose::load_as_compose(&options, Some(name), &reader)?;
-        let mut spec = compose::convert(loaded, name)?.services.remove(0).spec;
-
-        if client.is_local() && spec.bind_mounts().next().is_some() {
-            spec.add_pin(&client.node_id);
-        }
-        Ok(spec)
+        Ok(compose::convert(loaded, name)?.services.remove(0).spec)
     }
 
     fn as_file(&self, project: Option<&Project<'_>>) -> Value {

@@ -3,6 +3,7 @@
 
 mod outcome;
 mod rules;
+mod runs;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,14 +18,11 @@ use protocol::{
     swarm::{
         CompareFolderRequest, FolderComparison, FolderUpload, Preparation, folder_comparison::State,
     },
-    wire::{Service, ServiceSpec, Task},
+    wire::{Service, ServiceSpec},
 };
-use rollout::health::TaskCondition;
-use swarm_client::{
-    Client, Error,
-    object::task::{is_wanted, service_name},
-};
+use swarm_client::{Client, Error};
 
+use self::runs::OutdatedCopy;
 use super::{
     ProjectImages,
     pack::{self, FolderContent},
@@ -44,6 +42,8 @@ pub(crate) struct SentFolders {
     confirms: bool,
     /// The question about each folder that was sent, by its key.
     sent: BTreeMap<String, MergeQuestion>,
+    /// The copies whose files change when the next task starts on them.
+    outdated: Vec<OutdatedCopy>,
     /// What the nodes must know before the rollout. A refused plan tells them nothing.
     pub(crate) announcements: Vec<CompareFolderRequest>,
     /// The services that need new tasks for a folder, although their specs stay.
@@ -170,30 +170,6 @@ impl SentFolders {
         Ok(())
     }
 
-    /// Fails if one of these tasks mounts a folder that is about to change.
-    pub(super) fn check_unmounted(&self, tasks: &[Task]) -> Result<(), Error> {
-        for task in
-            tasks.iter().filter(|task| is_wanted(task) && !TaskCondition::of(task).has_ended())
-        {
-            let is_mounted = |volume: &str| {
-                task.container().is_some_and(|container| {
-                    container.mounts.iter().any(|mount| mount.source == volume)
-                })
-            };
-
-            if let Some((key, _)) =
-                self.sent.iter().find(|(_, question)| is_mounted(&question.request.volume))
-            {
-                return Err(Error::Failed(format!(
-                    "nothing was run, because {key} has changed, and {} runs with its earlier \
-                 files: deploy the change with `swarmctl up` first",
-                    service_name(task)
-                )));
-            }
-        }
-        Ok(())
-    }
-
     /// Names each folder that was sent, and has not arrived. Fails if tasks have contested a file meanwhile.
     pub(crate) async fn confirm(
         &self,
@@ -267,6 +243,7 @@ impl SentFolders {
             Verdict::Unchanged(image) => FillImage::Chosen(image.to_owned()),
             Verdict::Send => {
                 announcement.announced_image = target.push(images).await?;
+                self.outdated.extend(OutdatedCopy::among(&copies, folder));
 
                 if content.has_files || overwrites {
                     question.request.deployed_images = vec![announcement.announced_image.clone()];

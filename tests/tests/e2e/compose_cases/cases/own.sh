@@ -149,7 +149,7 @@ case_own_cluster_starts_no_second_server() {
     fails create
 }
 
-case_own_cluster_keeps_a_sent_folder_from_a_run() {
+case_own_cluster_gives_a_run_the_edits_of_a_sent_folder() {
     write compose.yaml <<'END'
 services:
   app: {image: $IMAGE, volumes: ["./site:/site"]}
@@ -159,8 +159,10 @@ END
     eventually running app
     compose run --rm app true
     write site/page <<<new
-    fails run --rm app true
-    gives old inside app cat /site/page
+    remember app
+    compose run --rm app cat /site/page
+    gives new output
+    untouched app
 }
 
 case_own_cluster_keeps_protected_data_from_a_run() {

@@ -1,0 +1,125 @@
+//! Decides which paths of `--volume` the plan of the project places, like the paths in the compose files.
+
+use std::{collections::BTreeMap, mem, path::Path};
+
+use compose::Stack;
+use protocol::{
+    finding::{Finding, FindingCode},
+    swarm::MountPlace,
+    wire::{Mount, ServiceSpec, mount::Type},
+};
+use rollout::plan::run_data::{PROJECT_FOLDER, RecordedSource};
+use swarm_client::Client;
+
+/// The bind mounts of the flags that go into the plan.
+#[derive(Default)]
+pub(super) struct PlannedPaths {
+    mounts: Vec<Mount>,
+    /// The names that compose files would give the recorded sources, by their absolute paths.
+    relative_sources: BTreeMap<String, String>,
+    pub(super) findings: Vec<Finding>,
+}
+
+impl PlannedPaths {
+    /// Takes those bind mounts out of the `additions` of a run that cannot simply be mounted from this machine.
+    pub(super) fn take(
+        additions: &mut ServiceSpec,
+        folder: &Path,
+        places: &BTreeMap<String, MountPlace>,
+        client: &Client,
+    ) -> Self {
+        let mut planned = Self::default();
+        let Some(container) = additions.container_mut() else { return planned };
+
+        for mount in mem::take(&mut container.mounts) {
+            if mount.r#type() != Type::Bind {
+                container.mounts.push(mount);
+            } else if let Some(data) = data_elsewhere(&mount, folder, places, client) {
+                planned.add_project_data(mount, &data);
+            } else if client.is_local() {
+                container.mounts.push(mount);
+            } else {
+                planned.add_remote_path(mount, folder);
+            }
+        }
+        planned
+    }
+
+    fn add_project_data(&mut self, mount: Mount, data: &RecordedSource<'_>) {
+        // The plan itself reports a place that is a path of a node.
+        if data.place.is_volume() {
+            let message = format!(
+                "the run gets the volume that holds {}, and not the files of this folder",
+                data.key
+            );
+            self.findings.push(FindingCode::MountElsewhere.about(data.key, message));
+        }
+
+        let written = Path::new(data.key).join(&data.inner);
+        self.relative_sources.insert(mount.source.clone(), written.display().to_string());
+        self.mounts.push(mount);
+    }
+
+    /// Adds a path of a machine that is no node.
+    fn add_remote_path(&mut self, mut mount: Mount, folder: &Path) {
+        let source = &mount.source;
+
+        if !Path::new(source).starts_with(folder) {
+            let message = format!("{source} is a path of the node, and not of this machine");
+            self.findings.push(FindingCode::MountElsewhere.general(message));
+        } else if !mount.readonly {
+            // What the command writes there would never reach this machine.
+            let finding = FindingCode::FileReadOnly
+                .general(format!("the run gets a read-only copy of {source}"));
+            self.findings.push(finding.with_remedy("write results to standard output"));
+            mount.readonly = true;
+        }
+        self.mounts.push(mount);
+    }
+
+    /// Gives the mounts to the service `name`, in place of its own ones at the same targets.
+    pub(super) fn add_to(&self, stack: &mut Stack, name: &str) {
+        remove_replaced_mounts(stack, name, &self.mounts);
+        if let Some(own) = mounts_of(stack, name) {
+            own.extend_from_slice(&self.mounts);
+        }
+
+        for (source, written) in &self.relative_sources {
+            stack.relative_sources.entry(source.clone()).or_insert_with(|| written.clone());
+        }
+    }
+}
+
+/// Takes from the service `name` its mounts at the targets of the `replacements`.
+pub(super) fn remove_replaced_mounts(stack: &mut Stack, name: &str, replacements: &[Mount]) {
+    if let Some(own) = mounts_of(stack, name) {
+        own.retain(|mount| replacements.iter().all(|new| new.target != mount.target));
+    }
+}
+
+fn mounts_of<'s>(stack: &'s mut Stack, name: &str) -> Option<&'s mut Vec<Mount>> {
+    let service = stack.services.iter_mut().find(|service| service.spec.name() == name)?;
+    Some(&mut service.spec.container_mut()?.mounts)
+}
+
+/// Returns the data of the project that a mount names, if the project has that data in another place than this path.
+fn data_elsewhere<'p>(
+    mount: &Mount,
+    folder: &Path,
+    places: &'p BTreeMap<String, MountPlace>,
+    client: &Client,
+) -> Option<RecordedSource<'p>> {
+    let path = Path::new(&mount.source);
+    let data = RecordedSource::around(path, folder, places)?;
+
+    // `$PWD` is the usual place for results, and a single local file is the usual input.
+    let is_local_file = !data.inner.as_os_str().is_empty() && path.is_file();
+    if data.key == PROJECT_FOLDER || is_local_file {
+        return None;
+    }
+
+    let resolved = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let is_this_path = data.is_at(&client.node_id, path) || data.is_at(&client.node_id, &resolved);
+    let is_here = client.is_local() && is_this_path;
+    (!is_here).then_some(data)
+}

@@ -1,0 +1,79 @@
+//! Finds out what the folder of a one-off run is to its project, and keeps a scratch clone from the live data.
+
+use std::path::Path;
+
+use compose::Stack;
+use protocol::swarm::GetStackResponse;
+use rollout::plan::run_data::{CheckoutRole, writes_of_other_checkout};
+use swarm_client::{Client, Error};
+
+use super::{data_facts::LocalData, origin, preparation};
+use crate::{accept, pipeline, stack::options::DeployOptions};
+
+/// Fails if a run could write to data that belongs to another folder of this machine. `stack` has the service of the run,
+/// and the dependencies that it uses.
+pub(in crate::stack) fn check_run_checkout(
+    client: &Client,
+    stack: &Stack,
+    stored: &GetStackResponse,
+    options: &DeployOptions,
+) -> Result<(), Error> {
+    let Some(folder) = &stack.project_folder else { return Ok(()) };
+    let is_disposable = stored.data.as_ref().is_some_and(|record| record.is_disposable());
+    if stored.places.is_empty() || is_disposable {
+        return Ok(());
+    }
+
+    let local = LocalData::new(client, folder, &stored.places, options);
+    let request = preparation::request(stack, &local, stored, options);
+    let harms = writes_of_other_checkout(&request, &stored.places, &role_of(folder, stored));
+
+    accept::check(&harms, &options.acceptance.harms.codes)
+}
+
+/// Returns what a folder is to the `stored` project.
+pub(super) fn role_of(folder: &Path, stored: &GetStackResponse) -> CheckoutRole {
+    let last = stored.data.as_ref().and_then(|record| record.origin.as_ref());
+
+    if last.is_some_and(|last| origin::is_last_checkout(folder, last)) {
+        return CheckoutRole::Last;
+    }
+    if pipeline::is_ci() || is_release_folder(folder) {
+        return CheckoutRole::Next;
+    }
+
+    match last {
+        Some(last) if origin::still_exists(last) => CheckoutRole::BesideLast(last.folder.clone()),
+        Some(_) | None => CheckoutRole::Remote,
+    }
+}
+
+/// Whether a folder is laid out as deployment tools do it: below `releases`, or behind a link named `current`.
+fn is_release_folder(folder: &Path) -> bool {
+    let Ok(folder) = folder.canonicalize() else { return false };
+    let leads_here = |link: &Path| link.canonicalize().is_ok_and(|to| folder.starts_with(to));
+
+    let mut around = folder.ancestors().skip(1);
+    around.any(|outer| outer.ends_with("releases") || leads_here(&outer.join("current")))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::symlink};
+
+    use super::*;
+
+    #[test]
+    fn release_folder_is_below_releases_or_behind_current() {
+        let top = tempfile::tempdir().unwrap();
+        let names = ["releases/7", "v2", "scratch"];
+        for name in names {
+            fs::create_dir_all(top.path().join(name)).unwrap();
+        }
+        symlink("v2", top.path().join("current")).unwrap();
+
+        let verdicts = names.map(|name| is_release_folder(&top.path().join(name)));
+
+        assert_eq!(verdicts, [true, true, false]);
+    }
+}

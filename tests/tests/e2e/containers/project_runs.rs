@@ -1,0 +1,51 @@
+//! A one-off run gets the mounts and files that `up` would give its service.
+
+use super::project_machine::Machine;
+use crate::{docker_engine::IMAGE, volume_data::assert_has};
+
+/// Writes a checkout in which `web` mounts `./data`, and `tool` mounts nothing.
+fn check_out(machine: &Machine, folder: &str, script: &str) {
+    let quick = format!("image: '{IMAGE}', network_mode: none, stop_signal: SIGKILL");
+    let web = format!("web: {{{quick}, volumes: [./data:/data]}}");
+    let tool = format!("tool: {{{quick}, profiles: [tools]}}");
+
+    machine
+        .write(&format!("{folder}/c.yml"), &format!("{{name: shop, services: {{{web}, {tool}}}}}"));
+    machine.write(&format!("{folder}/data/script"), script);
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn run_writes_to_the_live_data_from_a_release_folder_but_not_from_a_scratch_clone() {
+    let machine = Machine::start();
+    for folder in ["shop", "scratch", "releases/2"] {
+        check_out(&machine, folder, "printf row >>/data/table");
+    }
+    machine.run("-f shop/c.yml up --detach");
+
+    let refusal = machine.try_run("-f scratch/c.yml run --rm -T web sh /data/script");
+    assert_has(&refusal.expect_err("it is refused"), "could change the live data");
+
+    machine.run("-f releases/2/c.yml run --rm -T web sh /data/script");
+    assert_eq!(machine.shell("web", "cat /data/table"), "row");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn run_gets_the_edits_of_a_sent_folder() {
+    let machine = Machine::start();
+    check_out(&machine, "shop", "echo old migration");
+    check_out(&machine, "releases/2", "echo next migration");
+    machine.run("-f shop/c.yml up --detach --send-files");
+    machine.shell("web", "printf live-rows >/data/table");
+
+    let refusal = machine.try_run("-f releases/2/c.yml run --rm -T web true");
+    assert_has(&refusal.expect_err("it is refused"), "runs with the files of another checkout");
+
+    machine.run("-f shop/c.yml stop");
+    machine.write("shop/data/script", "echo new migration");
+    assert_has(&machine.run("-f shop/c.yml run --rm -T web sh /data/script"), "new migration");
+
+    let table = machine.run("-f shop/c.yml run --rm -T -v ./shop/data:/d:ro tool cat /d/table");
+    assert_has(&table, "live-rows");
+}
