@@ -5,6 +5,7 @@
 //! leader runs them all. [`revision`] plans the rollout of the prepared specs, also for a plain stack, and [`data`] judges
 //! what it does to data.
 
+pub mod container_places;
 pub mod data;
 mod deployed;
 pub mod deployment;

@@ -11,7 +11,8 @@ use protocol::{
 };
 
 use super::{
-    MAIN, UsedVolume, VolumeUser, binding, claim::followed_main, copies, key, users_on, was_refused,
+    MAIN, UsedVolume, VolumeUser, binding, copies, key, sharing::followed_copy, users_on,
+    was_refused,
 };
 
 /// How many earlier nodes a binding names. The copies on others are still listed.
@@ -134,7 +135,7 @@ fn previous_binding(
     volume: &UsedVolume,
 ) -> Option<VolumeBinding> {
     let own = binding(view, &volume.name, &user.name);
-    let Some(mut main) = followed_main(view, task, volume) else { return own };
+    let Some(mut main) = followed_copy(view, user, &task.spec, volume) else { return own };
     // The nodes that the main copy has left are not part of the history of this user.
     main.left_node_ids.clear();
 

@@ -23,10 +23,11 @@ use super::{
     pinned::pinned_service,
     project_paths, record,
     remedies::{self, node_argument},
+    sharing::followed_copy,
     user::{has_implied_sticky, is_docker_node},
     users_on,
 };
-use crate::{group, spec::satisfies_constraints};
+use crate::group;
 
 /// What the volumes of a task mean for its placement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -175,7 +176,7 @@ impl RankedHomes {
 
         let home =
             |binding: VolumeBinding| VolumeHome { volume: name.clone(), node_id: binding.node_id };
-        match (binding(view, name, &user.name), followed_main(view, task, volume)) {
+        match (binding(view, name, &user.name), followed_copy(view, user, &task.spec, volume)) {
             (None, None) => return self.add_unbound(view, task, user, volume, record),
             (None, Some(main)) => self.shared.push(home(main)),
             // A job has no data of its own, so it follows the main copy wherever it ran before.
@@ -305,29 +306,6 @@ fn home_of_project(view: &View, task: &Task, user: &VolumeUser) -> Option<Volume
         let node_id = binding(view, volume, other)?.node_id;
         Some(VolumeHome { volume: (*volume).to_owned(), node_id })
     })
-}
-
-/// Returns the main binding of a volume, if the task follows it. A task gets separate data instead
-/// if its constraints exclude the node on which other services use the main copy.
-pub(super) fn followed_main(
-    view: &View,
-    task: &Task,
-    volume: &UsedVolume,
-) -> Option<VolumeBinding> {
-    if !volume.follows_main {
-        return None;
-    }
-    let main = binding(view, &volume.name, MAIN)?;
-
-    let node = view.node(&main.node_id.as_str().into());
-    let is_excluded = node.is_some_and(|node| !satisfies_constraints(&task.spec, node));
-    // If only the task's own service uses the main copy, the data is the task's own. The task keeps following
-    // it, so that a changed constraint does not silently give the task an empty volume.
-    let is_other_service = |user: VolumeUser| user.service.id != task.service_id;
-    if is_excluded && users_on(view, &volume.name, &main.node_id).any(is_other_service) {
-        return None;
-    }
-    Some(main)
 }
 
 /// Returns why the answers of the nodes do not say which copy of a volume to use, and how an

@@ -7,7 +7,7 @@ use protocol::{
     swarm::{CopyCheck, CopyExpectation, CopyFault, CopyRecord, copy_expectation::Phase},
 };
 
-use super::{UsedVolume, VolumeUser, key, of_volume, record, users_on};
+use super::{UsedVolume, VolumeUser, key, of_volume, record, sharing, users_on};
 use crate::lasting::is_project_server;
 
 /// Returns the record of the copy on a node. Without one, as for the bindings of 0.3, the copy only has to exist.
@@ -109,7 +109,7 @@ pub fn checks(view: &View, task: &Task) -> Vec<CopyCheck> {
     if task.status.state >= TaskState::RUNNING && !may_restart {
         return Vec::new();
     }
-    let Some(user) = VolumeUser::of(view, task) else { return Vec::new() };
+    let Some(user) = VolumeUser::of(view, task) else { return checks_of_global(view, task) };
     let node = task.node_id.as_str();
 
     let mut checks = Vec::new();
@@ -124,6 +124,30 @@ pub fn checks(view: &View, task: &Task) -> Vec<CopyCheck> {
                 executor: user.executor().to_owned(),
                 expected: Some(expectation(view, &volume.name, node)),
                 is_required: user.is_required,
+            });
+        }
+    }
+    checks
+}
+
+/// A global task of a project must not create a volume that has the data of another service. No move or choice replaces
+/// such a task, so its checks name no identity, which could become outdated.
+fn checks_of_global(view: &View, task: &Task) -> Vec<CopyCheck> {
+    let Some(service) = view.service(&task.service_id) else { return Vec::new() };
+
+    let mut checks = Vec::new();
+    for mount in sharing::mounts_of_global(service, &task.spec) {
+        let volume = &mount.source;
+        let Some(home) = sharing::node_of_used_copy(view, volume) else { continue };
+
+        let is_new_here =
+            home == task.node_id.as_str() && expectation(view, volume, &home).phase() == Phase::New;
+        if !is_new_here {
+            checks.push(CopyCheck {
+                volume: volume.clone(),
+                executor: executor(view, volume, &home),
+                expected: Some(CopyExpectation::default()),
+                is_required: true,
             });
         }
     }

@@ -5,6 +5,7 @@
 //! data. Several nodes can have a volume of the same name. The *main copy* is the one to which new
 //! users go, and has a binding of its own.
 
+pub mod admission;
 mod changes;
 mod claim;
 pub mod copies;
@@ -15,6 +16,7 @@ pub mod pinned;
 pub mod project_paths;
 pub mod remedies;
 pub mod reports;
+mod sharing;
 mod unbound;
 mod user;
 

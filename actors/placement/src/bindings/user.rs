@@ -21,7 +21,7 @@ use super::{MAIN, binding, image_volumes, record};
 use crate::succession::is_required_by_default;
 
 /// The slot that gets the main copy of a volume which the replicas of a service do not share.
-const FIRST_SLOT: u64 = 1;
+pub(super) const FIRST_SLOT: u64 = 1;
 
 /// The slot that is assumed for a job, because the user name of a job contains no slot number.
 const JOB_SLOT: u64 = 0;

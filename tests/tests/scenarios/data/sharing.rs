@@ -61,12 +61,24 @@ async fn selecting_the_old_copy_brings_the_users_back(world: &mut DataWorld, hom
 /// Adds a user of the volume that is pinned to `w1`, and checks that it runs there alone, with a
 /// warning. `home` is never `w1`, because the calling test keeps the user `cron` off that node.
 async fn user_that_is_pinned_elsewhere_gets_separate_data(world: &mut DataWorld, home: &str) {
-    let keys = format!("{REQUIRE}, {}", node_constraint("== w1"));
-    deploy(world, &[("apart", &keys)]).await;
+    deploy(world, &[("apart", &node_constraint("== w1"))]).await;
 
     assert_other_users_run_on(world, home);
     assert_eq!(world.hosts("a_apart.1"), "w1");
     assert_complains(world, "a_apart.1 has separate data in volume a_v on w1");
+}
+
+#[test]
+fn user_that_asks_for_its_data_waits_if_it_is_pinned_elsewhere() {
+    with_world(1, async |world| {
+        deploy(world, &[("db", &node_constraint("== w2"))]).await;
+
+        let keys = format!("{REQUIRE}, {}", node_constraint("== w1"));
+        deploy(world, &[("apart", &keys)]).await;
+
+        assert_eq!(world.hosts("a_apart.1"), NOWHERE);
+        assert_complains(world, "volume a_v is on w2, which cannot run the task");
+    });
 }
 
 #[test]

@@ -2,10 +2,14 @@
 //!
 //! A *run* is one execution of a job. A *one-off job* is a copy of a service, its *source*, that runs a single command.
 
-use std::ops::RangeInclusive;
+use std::{ops::RangeInclusive, sync::Arc};
 
 use actors_loops::orchestrator::{runs, task::is_wanted};
-use actors_placement::{bindings::image_volumes, project_specs, singleton::is_live};
+use actors_placement::{
+    bindings::{admission, image_volumes},
+    project_specs,
+    singleton::is_live,
+};
 use actors_runtime::injected_bug;
 use actors_state::store::{self, Transaction, View};
 use prost_types::Timestamp;
@@ -133,6 +137,9 @@ fn create_one_off(
 
     let mut job = Service::clone(service::get(tx, id.as_str())?);
     job.workload_mut().runs.get_or_insert_default().source_id = source.id.to_string();
+
+    // An error discards the job.
+    admission::check(tx, None, &Arc::new(job.clone())).map_err(Error::FailedPrecondition)?;
     Ok(job)
 }
 

@@ -184,10 +184,11 @@ fn constraints_of_users(view: &View, wanted: &WantedVolumes) -> BTreeMap<String,
     constraints
 }
 
-/// Returns the wanted volumes that a spec mounts. Global services have no bindings, and do not
-/// count.
+/// Returns the wanted volumes that a spec mounts. A global service counts only in a project, where it shares the data of
+/// the other services.
 fn wanted_mounts<'s>(spec: &'s ServiceSpec, wanted: &WantedVolumes) -> Vec<&'s String> {
-    if !matches!(spec.mode, Some(Mode::Replicated(_) | Mode::ReplicatedJob(_))) {
+    let has_bindings = matches!(spec.mode, Some(Mode::Replicated(_) | Mode::ReplicatedJob(_)));
+    if !has_bindings && !spec.is_of_project() {
         return Vec::new();
     }
 

@@ -15,6 +15,7 @@ mod image_volumes;
 mod listing;
 mod moves;
 mod pause;
+mod places;
 mod plain_services;
 mod project_paths;
 mod requests;

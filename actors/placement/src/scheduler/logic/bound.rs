@@ -144,10 +144,10 @@ impl SchedulerState {
         match self.try_node(kind, &node.id) {
             Ok(chosen) => BoundPlacement::Assign(chosen),
             Err(failed) => {
-                let user = VolumeUser::of(&self.view, task)
-                    .expect("only the user of a volume requires it");
-                let remedies = remedies_for_node(&self.view, &user, home);
-                BoundPlacement::Wait(self.explain_unfit(&node, failed, Some(&remedies)))
+                // A hook requires the volumes of its service's image, without being their user.
+                let user = VolumeUser::of(&self.view, task);
+                let remedies = user.map(|user| remedies_for_node(&self.view, &user, home));
+                BoundPlacement::Wait(self.explain_unfit(&node, failed, remedies.as_deref()))
             }
         }
     }

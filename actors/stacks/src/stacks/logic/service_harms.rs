@@ -1,7 +1,7 @@
 //! Judges the creation or the change of a single service by the rules of a deployment
 //! (`docs/internals/design/harms.md`).
 
-use actors_placement::{project_specs, succession::is_required_by_default};
+use actors_placement::{bindings::admission, project_specs, succession::is_required_by_default};
 use actors_state::store::View;
 use project_plan::data::left_by_update;
 use protocol::{finding::Finding, harm, objects::Service, swarm::PlanRequest, wire::ServiceSpec};
@@ -42,6 +42,11 @@ impl ServiceChange<'_> {
         let is_of_project = self.stored.is_some_and(|stored| stored.spec.is_of_project());
         if accepted.is_none() && !is_of_project {
             return Ok(());
+        }
+
+        // The view has the change already. No flag can bring the data of a container together.
+        if let Some(written) = view.service_named(self.wanted.name()) {
+            admission::check(view, self.stored, written).map_err(Error::FailedPrecondition)?;
         }
 
         let Err(refusal) = harm::check(&self.findings(view), accepted.unwrap_or_default()) else {

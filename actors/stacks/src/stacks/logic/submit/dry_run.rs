@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use actors_placement::bindings::admission;
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
@@ -68,6 +69,22 @@ impl Submission {
             write
                 .apply(&mut copy, step, &self.revision, Timestamp::default(), random)
                 .map_err(refusal)?;
+        }
+        self.check_data_is_together(view, &copy)
+    }
+
+    /// Refuses a changed service that could not start where all its data is. `written` has all changes, because it
+    /// matters which services share a volume in the end.
+    fn check_data_is_together(&self, view: &View, written: &View) -> Result<(), ServiceRefusal> {
+        for step in self.plan.planned_steps.iter().filter(|step| is_change(step)) {
+            let Some(wanted) = written.service_named(&step.name) else { continue };
+            let deployed = view.service_named(&step.name).map(|service| &**service);
+
+            admission::check(written, deployed, wanted).map_err(|reason| ServiceRefusal {
+                name: step.name.clone(),
+                position: self.plan.planner.position(&step.name),
+                error: Error::FailedPrecondition(reason),
+            })?;
         }
         Ok(())
     }
