@@ -31,6 +31,13 @@ impl CopyExpectation {
         Self { phase: Phase::Marked.into(), identity: Some(identity) }
     }
 
+    /// Notes that a container has had the copy, so that it may not be created again.
+    pub fn end_creation(&mut self) {
+        if self.phase() == Phase::New {
+            self.set_phase(Phase::Existing);
+        }
+    }
+
     /// Whether the copy is known to have a successor.
     pub fn is_superseded(&self) -> bool {
         self.identity.as_ref().is_some_and(|identity| identity.is_superseded)
@@ -128,6 +135,16 @@ mod tests {
         let of_old_node = LocalVolume::default().report();
 
         assert_eq!(CopyExpectation::marked(mark("x", 2)).fault_of(&of_old_node), CopyFault::None);
+    }
+
+    #[test]
+    fn new_copy_may_be_missing_only_until_its_creation_has_ended() {
+        let mut expected = CopyExpectation { phase: Phase::New.into(), identity: None };
+        assert_eq!(expected.fault_of(&CopyReport::default()), CopyFault::None);
+
+        expected.end_creation();
+
+        assert_eq!(expected.fault_of(&CopyReport::default()), CopyFault::Missing);
     }
 
     #[test]

@@ -17,6 +17,17 @@ const PREFERRED_REFUSALS_MAX: u32 = 15;
 
 type GuardedOperation = LocalBoxFuture<'static, Result<(), ExecutorError>>;
 
+/// Returns a task with the checks for a restart of its container. The leader does not send a running task again when its
+/// new volumes exist, so the assignment may still allow their creation.
+pub(super) fn for_restart(task: &wire::Task) -> wire::Task {
+    let mut task = task.clone();
+
+    for expected in task.copy_checks.iter_mut().filter_map(|check| check.expected.as_mut()) {
+        expected.end_creation();
+    }
+    task
+}
+
 /// Checks the copies of one task.
 #[derive(Clone)]
 pub(super) struct CopyChecker {

@@ -27,6 +27,7 @@ mod runs;
 mod sent_files;
 mod shared_network;
 mod shutdown;
+mod source_folders;
 mod start_failure;
 mod steps;
 mod stray_writers;

@@ -172,7 +172,7 @@ impl TaskContainer {
     }
 
     /// Whether a mount is a writable folder of a Compose project, and so meant for its data.
-    fn is_data_of_project(&self, mount: &Mount) -> bool {
+    pub(super) fn is_data_of_project(&self, mount: &Mount) -> bool {
         let source = mount.source.as_deref().unwrap_or_default();
         let is_compose = self.task.is_of_project();
         let is_of_system = is_system_path(source) || Path::new(source).starts_with("/etc");
@@ -225,15 +225,19 @@ impl TaskContainer {
     /// Whether this daemon has to create the missing source of a bind mount, because the engine is
     /// too old to do so. The daemon can do that only for an engine on the same machine.
     async fn needs_folder_from_daemon(&self, mount: &Mount) -> Result<bool, ExecutorError> {
-        if !self.creates_local_folder(mount) {
+        if !self.creates_local_folder(mount) || self.is_guarded_folder(mount) {
             return Ok(false);
         }
 
-        Ok(self.node.engine.version().await?.minor_version < CREATES_FOLDERS_SINCE)
+        Ok(!self.engine_creates_folders().await?)
+    }
+
+    pub(super) async fn engine_creates_folders(&self) -> Result<bool, ExecutorError> {
+        Ok(self.node.engine.version().await?.minor_version >= CREATES_FOLDERS_SINCE)
     }
 
     /// Whether a missing source of this mount is created, and on this machine.
-    fn creates_local_folder(&self, mount: &Mount) -> bool {
+    pub(super) fn creates_local_folder(&self, mount: &Mount) -> bool {
         let asks_for_folder =
             mount.bind_options.as_ref().is_some_and(|bind| bind.create_mountpoint.is_some());
         asks_for_folder && matches!(self.node.config.engine, EngineAddress::Unix(_))

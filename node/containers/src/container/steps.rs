@@ -35,6 +35,8 @@ enum Step {
     CreateVolumes,
     CheckProjectFolders,
     CreateMountSources,
+    ProvideFolders,
+    ForbidNewFolders,
     AwaitMountSources,
     CreateProjectVolumes,
     AwaitNetworkOwner,
@@ -74,9 +76,10 @@ const STEPS: &[(Step, &[Occasion])] = &[
     (Step::RecordTask, &[Creation]),
     (Step::CreateVolumes, &[Creation]),
     // A missing disk or restore explains a missing folder better than the next step does.
-    (Step::AwaitMountSources, &[Creation, Takeover, Crash, Interruption]),
+    (Step::AwaitMountSources, &[Creation, FirstStart, Takeover, Crash, Interruption]),
     (Step::CheckProjectFolders, &[Creation, FirstStart, Takeover, Crash, Interruption]),
     (Step::CreateMountSources, &[Creation, Takeover]),
+    (Step::ProvideFolders, &[Creation, FirstStart, Takeover, Crash, Interruption]),
     (Step::CreateProjectVolumes, &[Creation]),
     (Step::AwaitNetworkOwner, &[Takeover, Crash, Interruption]),
     // The next step reads a file of the container, for which the engine needs the sources of all mounts.
@@ -93,6 +96,7 @@ const STEPS: &[(Step, &[Occasion])] = &[
     (Step::ProvideVolumeParts, &[Creation, FirstStart, Takeover]),
     (Step::MountImages, &[Creation]),
     (Step::ShareNetwork, &[Creation]),
+    (Step::ForbidNewFolders, &[Creation]),
     (Step::Create, &[Creation]),
     (Step::HandOverNewFolders, &[FirstStart, Takeover]),
     // A container that has run before has its own journals.
@@ -112,6 +116,7 @@ const STEPS: &[(Step, &[Occasion])] = &[
 
 /// What the steps of one occasion share.
 struct StepState<'s> {
+    occasion: Occasion,
     plan: ContainerPlan,
     /// `None` before the creation.
     container: Option<&'s ObservedContainer>,
@@ -142,10 +147,16 @@ impl TaskContainer {
         volume_paths: &[String],
     ) -> Result<(), ExecutorError> {
         let may_lose_ingress = !routers.is_empty();
-        let state =
-            StepState { plan, container: None, networks: None, may_lose_ingress, volume_paths };
+        let state = StepState {
+            occasion: Creation,
+            plan,
+            container: None,
+            networks: None,
+            may_lose_ingress,
+            volume_paths,
+        };
 
-        self.run_steps(Creation, state).await
+        self.run_steps(state).await
     }
 
     /// Provides what a stopped container needs on an occasion, and starts it.
@@ -156,6 +167,7 @@ impl TaskContainer {
     ) -> Result<(), ExecutorError> {
         let routers = self.overlays().routers(Some(container)).await?;
         let state = StepState {
+            occasion,
             plan: self.plan(&routers).await?,
             container: Some(container),
             networks: None,
@@ -163,16 +175,12 @@ impl TaskContainer {
             volume_paths: &[],
         };
 
-        self.run_steps(occasion, state).await
+        self.run_steps(state).await
     }
 
-    async fn run_steps(
-        &self,
-        occasion: Occasion,
-        mut state: StepState<'_>,
-    ) -> Result<(), ExecutorError> {
+    async fn run_steps(&self, mut state: StepState<'_>) -> Result<(), ExecutorError> {
         for (step, occasions) in STEPS {
-            if occasions.contains(&occasion) {
+            if occasions.contains(&state.occasion) {
                 Box::pin(self.run_step(*step, &mut state)).await?;
             }
         }
@@ -188,6 +196,8 @@ impl TaskContainer {
             Step::RecordTask => self.node.records.insert(&self.task.id)?,
             Step::CreateVolumes => self.create_volumes(&state.plan).await?,
             Step::CreateMountSources => self.create_mount_sources(&state.plan).await?,
+            Step::ProvideFolders => self.provide_folders(&state.plan, state.occasion).await?,
+            Step::ForbidNewFolders => self.forbid_new_folders(&mut state.plan).await,
             Step::CheckProjectFolders => self.check_project_folders().await?,
             Step::AwaitMountSources => self.await_sources(&state.plan).await?,
             Step::CreateProjectVolumes => self.create_project_volumes().await?,

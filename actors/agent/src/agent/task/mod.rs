@@ -23,7 +23,7 @@ use super::{
     Agent, AgentContext, GetAssignment, TaskRemoved, TaskStatusChanged,
     abort_on_drop::AbortOnDrop,
     attached_run::AttachedRun,
-    copy_check::CopyChecker,
+    copy_check::{self, CopyChecker},
     logs::TaskControllers,
     slot_turn::await_turn,
     traits::{Controller, Executor, ExecutorError, Payloads},
@@ -245,7 +245,10 @@ impl TaskRunner {
                 sleep(delay.saturating_sub(controller.time_since_exit())).map(Ok).boxed_local()
             }
             Operation::AwaitOutsideStart => controller.await_outside_start(),
-            Operation::Restart => self.checked_start(task, move || Box::pin(restart(controller))),
+            Operation::Restart => {
+                let task = copy_check::for_restart(task);
+                self.checked_start(&task, move || Box::pin(restart(controller)))
+            }
             Operation::Wait => controller.wait(),
             Operation::Shutdown | Operation::GiveUp | Operation::End => controller.shutdown(),
             Operation::Remove => controller.remove(),
