@@ -2,7 +2,7 @@
 
 /// A volume or a directly mounted path, with the node that has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct PlaceOnNode {
     /// The name of the volume, or the path.
     pub name: String,
     pub node_id: String,
@@ -12,17 +12,17 @@ pub struct Place {
 #[derive(Debug, Default)]
 pub struct ContainerPlaces {
     /// A mounted path of the node to which the container is pinned.
-    pub path: Option<Place>,
+    pub path: Option<PlaceOnNode>,
     /// The first volume is the one that should rather stay where it is.
-    pub volumes: Vec<Place>,
+    pub volumes: Vec<PlaceOnNode>,
 }
 
 /// Two places of one container that are on different nodes. Moving `stray` to the node of `anchor` unites them.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ScatteredPlaces {
-    pub anchor: Place,
-    /// Always a volume, because a path cannot move in every case.
-    pub stray: Place,
+    pub anchor: PlaceOnNode,
+    /// Always what `volume move` can take, which an arbitrary path of a node is not.
+    pub stray: PlaceOnNode,
 }
 
 impl ContainerPlaces {
@@ -39,8 +39,8 @@ impl ContainerPlaces {
 mod tests {
     use super::*;
 
-    fn place(name: &str, node_id: &str) -> Place {
-        Place { name: name.to_owned(), node_id: node_id.to_owned() }
+    fn place(name: &str, node_id: &str) -> PlaceOnNode {
+        PlaceOnNode { name: name.to_owned(), node_id: node_id.to_owned() }
     }
 
     #[test]

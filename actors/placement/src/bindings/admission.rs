@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use actors_state::store::View;
-use project_plan::container_places::{ContainerPlaces, Place, ScatteredPlaces};
+use project_plan::container_places::{ContainerPlaces, PlaceOnNode, ScatteredPlaces};
 use protocol::{
     local_volume::is_system_path,
     objects::{Node, Service},
@@ -14,7 +14,9 @@ use protocol::{
 };
 
 use super::{
-    MAIN, UsedVolume, VolumeHome, VolumeUser, binding, describe_unfit_copy, record,
+    MAIN, UsedVolume, VolumeHome, VolumeUser, binding, describe_unfit_copy,
+    pinned::pinned_service,
+    record,
     remedies::{is_usable, node_argument},
     sharing::{self, followed_copy},
     user::FIRST_SLOT,
@@ -33,17 +35,20 @@ pub fn check(view: &View, deployed: Option<&Service>, wanted: &Arc<Service>) -> 
     }
     let deployed = deployed.filter(|deployed| !deployed.spec.is_placeholder());
     check_global(view, deployed, wanted)?;
+    if let Some(scattered) = scattered_paths_of_run(view, wanted) {
+        return Err(PlaceConflict::Scattered(scattered).describe(view));
+    }
 
     let last_slot = wanted.spec.replicas().unwrap_or(FIRST_SLOT).clamp(FIRST_SLOT, SLOTS_MAX);
     let users = (FIRST_SLOT..=last_slot).map_while(|slot| VolumeUser::in_slot(view, wanted, slot));
 
     for user in users {
-        let Some(conflict) = Conflict::of(view, &user) else { continue };
+        let Some(conflict) = PlaceConflict::of(view, &user) else { continue };
 
         let before = deployed
             .and_then(|service| VolumeUser::in_slot(view, &Arc::new(service.clone()), user.slot));
         let is_tolerated = before.is_some_and(|before| {
-            Conflict::of(view, &before).is_some() || conflict.awaits_change_of(view, &before)
+            PlaceConflict::of(view, &before).is_some() || conflict.awaits_change_of(view, &before)
         });
         if !is_tolerated {
             return Err(conflict.describe(view));
@@ -53,11 +58,11 @@ pub fn check(view: &View, deployed: Option<&Service>, wanted: &Arc<Service>) -> 
 }
 
 /// Why no node can give a container all its data.
-enum Conflict {
+enum PlaceConflict {
     Scattered(ScatteredPlaces),
     /// The constraints exclude the node on which the service `sharer` uses a volume.
     Excluded {
-        volume: Place,
+        volume: PlaceOnNode,
         sharer: String,
         allowed_node_id: String,
     },
@@ -68,7 +73,7 @@ enum Conflict {
     },
 }
 
-impl Conflict {
+impl PlaceConflict {
     fn of(view: &View, user: &VolumeUser) -> Option<Self> {
         let spec = user.service.task_spec().filter(|_| user.is_required)?;
         let places = places_of(view, user, spec);
@@ -87,7 +92,12 @@ impl Conflict {
     }
 
     /// A user that has a binding is left out: a new constraint is how an operator begins to move its data.
-    fn excluded(view: &View, user: &VolumeUser, spec: &TaskSpec, volume: &Place) -> Option<Self> {
+    fn excluded(
+        view: &View,
+        user: &VolumeUser,
+        spec: &TaskSpec,
+        volume: &PlaceOnNode,
+    ) -> Option<Self> {
         let has_binding = binding(view, &volume.name, &user.name).is_some();
         if has_binding || allows(view, spec, &volume.node_id) {
             return None;
@@ -185,21 +195,40 @@ fn places_of(view: &View, user: &VolumeUser, spec: &TaskSpec) -> ContainerPlaces
 
         let home = VolumeHome { volume: volume.name.clone(), node_id: used.node_id };
         if is_ready(&home.node_id) && describe_unfit_copy(view, user, &home).is_none() {
-            volumes.push(Place { name: home.volume, node_id: home.node_id });
+            volumes.push(PlaceOnNode { name: home.volume, node_id: home.node_id });
         }
     }
     // A volume on a node that the constraints allow should stay there.
     volumes.sort_by_key(|volume| !allows(view, spec, &volume.node_id));
 
-    // A run adds its own paths last, and its own pin.
-    let paths = user.service.spec.bind_mounts().filter(|mount| !is_system_path(&mount.source));
-    let pin = spec.required_node().filter(|node_id| is_ready(node_id));
-    let path = paths
-        .last()
-        .zip(pin)
-        .map(|(mount, node_id)| Place { name: mount.source.clone(), node_id: node_id.to_owned() });
-
+    let path = pinned_path(&user.service).filter(|path| is_ready(&path.node_id));
     ContainerPlaces { path, volumes }
+}
+
+/// Returns a path that a service mounts from the node to which it is pinned. A run adds its own paths and its own pin last.
+fn pinned_path(service: &Service) -> Option<PlaceOnNode> {
+    let node_id = service.spec.required_node()?;
+    let mount = service.spec.bind_mounts().filter(|mount| !is_system_path(&mount.source)).last()?;
+
+    Some(PlaceOnNode { name: mount.source.clone(), node_id: node_id.to_owned() })
+}
+
+/// For a one-off run, finds a path of its own that is on another node than the directly mounted paths of its service.
+fn scattered_paths_of_run(view: &View, run: &Service) -> Option<ScatteredPlaces> {
+    let source = view.service(&run.runs()?.source_id.as_str().into())?;
+    let pinned = pinned_service(view, source)?;
+    if !run.spec.requires_node(&pinned.node_id) {
+        return None;
+    }
+
+    let of_service = pinned
+        .paths
+        .iter()
+        .find(|path| run.spec.bind_mounts().any(|mount| path.provides(&mount.source)))?;
+
+    // A move knows such a path by the name of the volume that it becomes.
+    let volumes = vec![PlaceOnNode { name: of_service.name(), node_id: pinned.node_id.clone() }];
+    ContainerPlaces { path: pinned_path(run), volumes }.find_scattered()
 }
 
 /// Fails if a global service begins to mount the volume of another service, and would also run on a node without its data.
