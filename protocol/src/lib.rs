@@ -65,6 +65,7 @@ pub mod unhealthy;
 pub mod unlock_key;
 mod update_defaults;
 pub mod usage;
+pub mod used_place;
 mod volume_backup;
 mod volume_copy;
 pub mod wire;

@@ -1,8 +1,9 @@
 //! How a restored store marks the nodes that it waits for, and the volumes that may have moved since the backup.
 
-use std::time::Duration;
+use std::{slice, time::Duration};
 
 use crate::{
+    objects::unix_nanos,
     state::State,
     swarm::{
         NodeReason, ProjectCommand, ProjectData, ProjectRecord, RestoredFolders, VolumeRecord,
@@ -43,6 +44,21 @@ pub fn mark_volumes(resources: &mut [Resource]) {
     });
     // A backup of release 0.6 is restored before the migration, which keeps the mark.
     edit_states(resources, mark_folders);
+
+    resources.iter_mut().for_each(mark_end_of_knowledge);
+}
+
+/// Notes in the record of a project when it was last written, so that the next deployment asks the nodes for later data.
+/// The mark of an earlier restore stays.
+fn mark_end_of_knowledge(resource: &mut Resource) {
+    let Some(written_at) = resource.meta.and_then(|meta| meta.updated_at) else { return };
+    let mark = |data: &mut ProjectData| {
+        data.complete_until_unix_nanos.get_or_insert(unix_nanos(&written_at));
+    };
+
+    let resources = slice::from_mut(resource);
+    edit_states(resources, |record: &mut ProjectRecord| record.data.iter_mut().for_each(mark));
+    edit_states(resources, mark);
 }
 
 fn mark_folders(data: &mut ProjectData) {

@@ -53,6 +53,7 @@ impl Controller for DockerController {
     fn wait(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
         Box::pin(async move {
+            container.note_used_places();
             let wait = container.watching_folders(container.wait());
             container.save_journals_after(Box::pin(wait)).await
         })
@@ -90,6 +91,7 @@ impl Controller for DockerController {
         Box::pin(async move {
             let stopped = container.shutdown().await;
             container.observe_folders_after_run().await;
+            container.note_used_places();
             container.save_journals().await?;
             stopped
         })

@@ -17,7 +17,7 @@ use bollard::{
 use node_os::blocking::spawn_blocking;
 use protocol::swarm::{
     ArchivePart, CompareFolderRequest, DataPath, FolderComparison, FolderState, LocalVolume,
-    ProjectPath,
+    ProjectPath, UsedPlace,
 };
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -34,6 +34,7 @@ use crate::{
     kind::{ENGINE, ExecutorKind},
     mounts::folder_places::{FolderFacts, FolderPlaces},
     mounts::source_disks::{Presence, SourceDisks, mount_points},
+    mounts::used_places,
 };
 
 /// Lists and removes the volumes of tasks in this node's engine.
@@ -151,6 +152,15 @@ impl EngineVolumes {
 
         FolderPlaces::update(self.node.state_folder(), accept_all)
             .map_err(|error| StorageError(format!("cannot record {}: {error}", accepted.path)))
+    }
+
+    /// Returns the notes of this node about the places to which a project has written.
+    pub async fn used_places(&self, project: &str) -> Result<Vec<UsedPlace>, StorageError> {
+        let state_folder = self.node.state_folder().to_owned();
+        let project = project.to_owned();
+
+        let examined = spawn_blocking(move || used_places::examine(&state_folder, &project)).await;
+        examined.map_err(|panic| StorageError(panic.to_string()))
     }
 
     /// Returns a folder for temporary copies, on the disk of the state directory.

@@ -17,6 +17,7 @@ mod observation;
 mod operations;
 mod outside_stop;
 mod own_stop;
+mod place_notes;
 mod placeholders;
 mod preparation;
 mod project_folders;

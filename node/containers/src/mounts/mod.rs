@@ -12,3 +12,4 @@ pub(crate) mod mount_check;
 pub(crate) mod packed_files;
 pub(crate) mod source_disks;
 pub(crate) mod used_folders;
+pub(crate) mod used_places;

@@ -5,6 +5,7 @@ mod end_mark;
 mod foreign;
 mod identity;
 mod paused_copy;
+mod project_data;
 mod project_paths;
 mod receive;
 mod sent_image;
@@ -212,6 +213,12 @@ impl NodeStorage for NodeVolumes {
     ) -> LocalBoxFuture<'static, (Vec<LocalVolume>, Result<(), StorageError>)> {
         let volumes = self.clone();
         Box::pin(async move {
+            if !request.used_places_of.is_empty() {
+                return match Box::pin(volumes.list_project_data(&request.used_places_of)).await {
+                    Ok(found) => (found, Ok(())),
+                    Err(error) => (Vec::new(), Err(error)),
+                };
+            }
             if !request.project_paths.is_empty() {
                 let listed = if request.only_folder_states {
                     volumes.list_folder_states(request.project_paths).await
