@@ -12,6 +12,7 @@ pub mod deployment;
 mod edit;
 mod execute;
 pub mod facts;
+pub mod found_data;
 pub mod mounts;
 pub mod moved_paths;
 mod plan;

@@ -46,8 +46,34 @@ fn is_end_marked(segment: &[u8]) -> bool {
     marked_end_in(1).max(marked_end_in(2)) > last_written_byte(segment) as u64
 }
 
+/// Returns the number of the last full page of a manager's log.
+fn last_full_page(manager: &Daemon) -> usize {
+    let bytes = fs::read(manager.state().join(SEGMENT)).expect("a manager has a log");
+    last_written_byte(&bytes) / PAGE_BYTES - 1
+}
+
+/// Returns a page of the log whose damage loses all later changes, and no earlier one.
+pub(crate) fn page_before_next_changes(manager: &Daemon) -> usize {
+    write_configs(manager);
+    last_full_page(manager)
+}
+
+/// Damages a page of a manager's log, repairs the log, and starts the manager again.
+pub(crate) fn lose_changes_from(manager: &mut Daemon, page: usize) {
+    stop_with_marked_end(manager);
+    zero_page(manager, page);
+
+    swarmd_on(manager, "repair -d").expect("it is repaired");
+    manager.launch();
+}
+
 /// Stops a manager, and sets the last full page of its log to zero. Returns the damaged file.
 fn damage_end_of_log(manager: &mut Daemon) -> Vec<u8> {
+    stop_with_marked_end(manager);
+    zero_page(manager, last_full_page(manager))
+}
+
+fn stop_with_marked_end(manager: &mut Daemon) {
     let path = manager.state().join(SEGMENT);
 
     // An idle log marks its end. Before that, the damage would look like a torn write.
@@ -55,10 +81,14 @@ fn damage_end_of_log(manager: &mut Daemon) -> Vec<u8> {
         require(is_end_marked(&fs::read(&path).expect("a manager has a log")), "none yet")
     });
     manager.end(Signal::SIGTERM);
+}
+
+/// Returns the damaged file.
+fn zero_page(manager: &Daemon, page: usize) -> Vec<u8> {
+    let path = manager.state().join(SEGMENT);
 
     let mut bytes = fs::read(&path).expect("a manager has a log");
-    let last_page = last_written_byte(&bytes) / PAGE_BYTES;
-    bytes[(last_page - 1) * PAGE_BYTES..last_page * PAGE_BYTES].fill(0);
+    bytes[page * PAGE_BYTES..(page + 1) * PAGE_BYTES].fill(0);
 
     fs::write(&path, &bytes).expect("a file");
     bytes

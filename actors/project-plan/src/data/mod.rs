@@ -1,6 +1,7 @@
 //! Judges what a deployment or a rollback does to the data of a project, and keeps the record of where that data is
 //! (`docs/internals/design/project-data.md`).
 
+mod found;
 mod moves;
 mod origin;
 mod reserved_ids;
@@ -67,6 +68,9 @@ pub fn plan_data(
     let mut before = with_deployed(running, cluster);
     moves::record_moves(&mut before, &facts.moved_folders);
 
+    let found = found::FoundUses::of(wanted, facts, &before, running);
+    found.record_image_volumes(&mut before);
+
     let mounts_of = |spec| ServiceMounts::planned(spec, facts, &before, running, cluster);
     let services = Vec::from_iter(wanted.iter().copied().map(mounts_of));
 
@@ -84,6 +88,7 @@ pub fn plan_data(
         .retain(|earlier, _| !services.iter().any(|service| service.writes_below(earlier)));
 
     plan.findings.extend(left_behind.iter().map(|data| data.judged(facts, cluster)));
+    found.judge(&mut plan, &services, &before);
     origin::check(&mut plan, facts, cluster);
     if facts.is_disposable && plan.record.is_protected {
         plan.findings.push(protected_preview());

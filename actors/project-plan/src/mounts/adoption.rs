@@ -43,6 +43,7 @@ impl MountPlanner<'_> {
         if self.cluster.resets_places {
             return Ok(());
         }
+        self.adopt_found_places(specs);
 
         for source in self.sources_outermost_first(specs) {
             if self.recorded_place(source.mount).is_some() {

@@ -41,7 +41,7 @@ pub(super) fn is_global(spec: &ServiceSpec) -> bool {
 }
 
 /// Whether the user has asked for tasks on several nodes.
-fn is_spread(spec: &ServiceSpec) -> bool {
+pub(super) fn is_spread(spec: &ServiceSpec) -> bool {
     let has_placed_replicas = !spec.constraints().is_empty() && spec.replicas() > Some(1);
     is_global(spec) || has_placed_replicas
 }

@@ -8,6 +8,7 @@
 mod adoption;
 mod deployed;
 mod engine_networks;
+mod found_places;
 mod home;
 mod incomplete_move;
 pub mod moves;

@@ -1,7 +1,7 @@
 //! Finds the node that has the volumes of a service, so that the plan does not tie the service to another one.
 //!
-//! The node of a volume is *known* if the leader has bound the volume to it, or if the volume is new and a service mounts it
-//! together with a bound one.
+//! The node of a volume is *known* if the leader has bound the volume to it or has found it there, or if the volume is new
+//! and a service mounts it together with a bound one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,6 +51,7 @@ impl MountPlanner<'_> {
         let bound =
             volumes.iter().filter_map(|volume| self.cluster.project.bound_nodes.get(volume));
         let mut node_ids = BTreeSet::from_iter(bound.flatten().map(String::as_str));
+        node_ids.extend(volumes.iter().filter_map(|volume| self.node_of_found_volume(volume)));
         if node_ids.is_empty() {
             let expected = volumes.iter().filter_map(|volume| self.expected_nodes.get(volume));
             node_ids.extend(expected.map(String::as_str));
@@ -84,7 +85,8 @@ impl MountPlanner<'_> {
         let of_sources =
             spec.bind_mounts().filter_map(|mount| self.volume_of_source(mount, gets_files_sent));
 
-        named.map(|mount| mount.source.clone()).chain(of_sources).collect()
+        let of_image = self.found_image_volumes(spec);
+        named.map(|mount| mount.source.clone()).chain(of_sources).chain(of_image).collect()
     }
 
     /// Returns the name of the volume that stands for the source of a bind mount, or will do so after this deployment.

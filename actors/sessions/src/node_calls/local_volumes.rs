@@ -131,6 +131,44 @@ impl NodeCalls {
         answer.outcome.map(|()| answer.value)
     }
 
+    /// Asks nodes for their notes about a project, and for the volumes that may belong to it. Release 0.6 has no notes, and
+    /// lists the volumes of all projects. Also returns the error of each node that has not answered completely.
+    pub async fn find_project_data(
+        &self,
+        view: &View,
+        nodes: Vec<NodeId>,
+        project: &str,
+        limit: Duration,
+    ) -> (Vec<LocalVolume>, Vec<NodeCallError>) {
+        let total = &AtomicUsize::new(0);
+        let request =
+            ListLocalVolumesRequest { used_places_of: project.to_owned(), ..Default::default() };
+
+        let add = |node: &NodeId, volumes: &mut Vec<LocalVolume>, mut volume: LocalVolume| {
+            let is_full = volumes.len() == VOLUMES_PER_NODE_MAX
+                || total.fetch_add(1, Ordering::Relaxed) >= VOLUMES_MAX;
+            if is_full {
+                return Err("there are too many volumes".to_owned());
+            }
+
+            volume.used_places.truncate(1);
+            volumes.push(LocalVolume { node_id: node.to_string(), ..volume });
+            Ok(())
+        };
+        let mut answers = self.fan_out(view, nodes, request, limit, add);
+
+        let mut listed = Vec::new();
+        let mut errors = Vec::new();
+        while let Some(answer) = answers.next().await {
+            listed.extend(answer.value);
+            errors.extend(answer.outcome.err());
+        }
+
+        // The order in which the nodes answer must not decide anything.
+        listed.sort_by(|one, other| one.node_id.cmp(&other.node_id));
+        (listed, errors)
+    }
+
     /// Asks a node which of these paths exist. It lists them like volumes.
     pub async fn find_project_paths(
         &self,

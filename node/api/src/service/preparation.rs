@@ -104,6 +104,7 @@ async fn ask_nodes(
     for (path, state) in calls.find_folder_states(&request.project, folders).await {
         answers.folder_states.insert(path, state.into());
     }
+    answers.found = Box::pin(calls.find_unrecorded_data(request, warnings)).await;
     for (volume, place) in calls.find_unused_folder_volumes(&request.project).await {
         let content = match place {
             None => Content::Unknown,

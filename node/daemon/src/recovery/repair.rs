@@ -230,7 +230,8 @@ fn step_for_other_managers(view: &View, identity: &Identity) -> Option<String> {
 
 fn warnings(options: &RepairOptions) -> Vec<&'static str> {
     let mut warnings = vec![
-        "tasks from the lost entries stop, and nodes that joined in them must join again.",
+        "tasks from the lost entries stop, and nodes that joined in them must join again. Let \
+         them join before you deploy, so that `up` finds the data on them.",
         "keys of operators, join tokens and nodes that were withdrawn in the lost entries work \
          again: withdraw them once more.",
     ];

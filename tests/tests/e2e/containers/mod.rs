@@ -19,6 +19,7 @@ mod project_commands;
 mod project_conditions;
 mod project_containers;
 mod project_data;
+mod project_disks;
 mod project_folders;
 mod project_harms;
 mod project_health;

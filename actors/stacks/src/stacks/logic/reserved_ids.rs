@@ -44,7 +44,11 @@ pub(super) fn take(
     if reserved.is_some() {
         tx.put_project_data(project, Some(&record))?;
     }
-    let id = reserved.map_or_else(|| ServiceId::random(random), |id| id.as_str().into());
+
+    // An ID may come from the name of a volume on a node, and must not lead to the tasks of another service.
+    let reserved = reserved.map(|id| ServiceId::from(id.as_str()));
+    let unused = reserved.filter(|id| tx.service(id).is_none());
+    let id = unused.unwrap_or_else(|| ServiceId::random(random));
 
     disown_earlier_tasks(tx, &id)?;
     if let Some(images) = left_volumes(tx, spec, &id, &record) {
@@ -64,7 +68,7 @@ fn disown_earlier_tasks(tx: &mut Transaction, id: &ServiceId) -> Result<(), Erro
 }
 
 /// Returns what no task of a new service has reported yet, so that its first one goes to the node with the data. `None`
-/// if no volume of its image is bound.
+/// if no volume of its image is bound or recorded. One that a deployment has found on a node is only recorded.
 fn left_volumes(
     tx: &Transaction,
     spec: &ServiceSpec,
@@ -83,7 +87,9 @@ fn left_volumes(
 
     let owner = VolumeOwner::new(spec.name(), 1, id.as_str());
     let mut volumes = known.images[0].paths.iter().map(|path| known.volume_at(owner, path));
-    let has_data = volumes.any(|volume| binding(tx, &volume, MAIN).is_some());
+    let is_recorded = |volume: &str| record.uses.iter().any(|one| one.location == volume);
+    let has_data =
+        volumes.any(|volume| binding(tx, &volume, MAIN).is_some() || is_recorded(&volume));
     has_data.then_some(known)
 }
 

@@ -9,7 +9,7 @@ use protocol::{
     finding::{Finding, FindingCode},
     project_path::FILE_NAME,
     remedy,
-    swarm::{DataFacts, DataUse, ImagePaths, ProjectData, data_use::Kind},
+    swarm::{DataFacts, DataUse, FoundVolume, ImagePaths, ProjectData, data_use::Kind},
     writers::is_named_like_configuration,
 };
 
@@ -198,7 +198,8 @@ impl<'d> LeftData<'d> {
 
     /// Returns the finding, which is a harm unless the user has asked for the change, or nothing of value stays behind.
     pub fn judged(&self, facts: &DataFacts, cluster: &DataSnapshot) -> Finding {
-        let finding = self.finding(cluster);
+        let found = facts.found.as_ref().map_or(&[][..], |found| &found.volumes);
+        let finding = self.finding_beside(found, cluster);
 
         let is_reset =
             facts.resets_mounts && matches!(self.old.kind(), Kind::NodePath | Kind::SentFolder);
@@ -208,6 +209,11 @@ impl<'d> LeftData<'d> {
     }
 
     pub fn finding(&self, cluster: &DataSnapshot) -> Finding {
+        self.finding_beside(&[], cluster)
+    }
+
+    /// Returns the finding for a cluster whose nodes also have the `found` volumes, which are not bound.
+    fn finding_beside(&self, found: &[FoundVolume], cluster: &DataSnapshot) -> Finding {
         let Self { path, old, .. } = self;
         let place = self.place(cluster);
 
@@ -233,11 +239,11 @@ impl<'d> LeftData<'d> {
 
         FindingCode::DataLeftBehind
             .of_service(self.service.name, statement)
-            .with_remedy(self.remedy(cluster))
+            .with_remedy(self.remedy(found, cluster))
     }
 
     /// Tells the user how the service gets its old data back.
-    fn remedy(&self, cluster: &DataSnapshot) -> String {
+    fn remedy(&self, found: &[FoundVolume], cluster: &DataSnapshot) -> String {
         let DataUse { location, target, .. } = self.old;
 
         match self.cause {
@@ -263,14 +269,14 @@ impl<'d> LeftData<'d> {
             LossCause::OtherPlace => {
                 let mounting =
                     format!("to use that data, mount a volume with `name: {location}` at {target}");
-                let copying = self.copy_advice(cluster).unwrap_or_default();
+                let copying = self.copy_advice(found, cluster).unwrap_or_default();
                 format!("{mounting}{copying}")
             }
         }
     }
 
     /// Says how the data gets into the volume that takes its place, unless that would overwrite other data.
-    fn copy_advice(&self, cluster: &DataSnapshot) -> Option<String> {
+    fn copy_advice(&self, found: &[FoundVolume], cluster: &DataSnapshot) -> Option<String> {
         let new = &self
             .new
             .filter(|new| new.kind() != Kind::NodePath && !new.location.is_empty())?
@@ -278,7 +284,8 @@ impl<'d> LeftData<'d> {
         let old = &self.old.location;
 
         let has_data = |volume| cluster.bound_volumes.contains_key(volume);
-        (has_data(old) && !has_data(new)).then(|| {
+        let is_new_empty = !has_data(new) && found.iter().all(|copy| copy.name != *new);
+        (has_data(old) && is_new_empty).then(|| {
             format!(", or after the deployment copy it with {}", remedy::copy_volume(old, new))
         })
     }

@@ -183,4 +183,5 @@ fn set_path_facts(request: &mut DeployStackRequest, prepared: PreparedDeployment
     data.moved_folders = prepared.moved_folders;
     data.replaced_paths = prepared.replaced_paths;
     data.empty_paths = prepared.empty_paths;
+    data.found = prepared.preparation.answers.and_then(|answers| answers.found);
 }

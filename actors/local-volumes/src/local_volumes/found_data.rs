@@ -1,0 +1,99 @@
+//! Asks the nodes for data of a project that the store lacks, before a deployment calls a place new.
+
+use std::time::Duration;
+
+use actors_placement::bindings::{of_volume, record};
+use actors_state::store::View;
+use project_plan::found_data::StoredProject;
+use protocol::{
+    finding::{Finding, FindingCode},
+    objects::Node,
+    swarm::{FoundData, PrepareRequest},
+    wire::node_status::State,
+};
+use tokio::time::{Instant, sleep};
+
+use super::VolumeCalls;
+
+/// How long a deployment waits for the answers of all nodes.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long it waits before that for the nodes to register with a manager that has just started.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
+const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+impl VolumeCalls {
+    /// Returns what the nodes have of a project beyond its record, or `None` if there is no reason to ask them. A node
+    /// that is ready and does not answer costs a warning.
+    pub async fn find_unrecorded_data(
+        &self,
+        request: &PrepareRequest,
+        warnings: &mut Vec<Finding>,
+    ) -> Option<FoundData> {
+        if !stored_project(&self.store.view(), request).may_lack_data_of(request) {
+            return None;
+        }
+
+        self.wait_for_registrations().await;
+        let view = self.store.view();
+        let ready = nodes_in_state(&view, State::Ready).map(|node| node.id.clone()).collect();
+
+        let calls = self.nodes();
+        let (listed, errors) =
+            calls.find_project_data(&view, ready, &request.project, ANSWER_TIMEOUT).await;
+        for error in &errors {
+            let message = format!("cannot look for earlier data of this project on {error}");
+            warnings.push(FindingCode::CheckIncomplete.general(message));
+        }
+
+        let mut stored = stored_project(&view, request);
+        let names = listed.iter().map(|copy| &copy.name);
+        stored.known_volumes = names.filter(|name| is_known(&view, name)).cloned().collect();
+
+        let mut found = stored.unrecorded_data(&listed, |id| view.node_name(id).to_owned());
+        let awaited = nodes_in_state(&view, State::Unknown)
+            .filter(|node| node.status.is_awaited_after_restore());
+        found.awaited_node_names =
+            awaited.map(|node| view.node_name(node.id.as_str()).to_owned()).collect();
+
+        let have_all_answered =
+            errors.is_empty() && nodes_in_state(&view, State::Unknown).next().is_none();
+        let is_whole_project = request.unselected_services.is_empty() && request.create.is_none();
+        found.is_complete = have_all_answered && is_whole_project;
+        Some(found)
+    }
+
+    async fn wait_for_registrations(&self) {
+        let began = Instant::now();
+        let is_any_due = |view: &View| nodes_in_state(view, State::Unknown).next().is_some();
+
+        while began.elapsed() < REGISTRATION_TIMEOUT && is_any_due(&self.store.view()) {
+            sleep(REGISTRATION_POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Returns the nodes in a state that can answer. A Docker engine that has joined without `swarmd` cannot.
+fn nodes_in_state(view: &View, state: State) -> impl Iterator<Item = &Node> {
+    let nodes = view.nodes().map(|node| &**node);
+    nodes.filter(move |node| node.status.state() == state && node.program().has_extensions())
+}
+
+fn stored_project(view: &View, request: &PrepareRequest) -> StoredProject {
+    let services = request.services.iter().chain(&request.unselected_services);
+    let names = services.filter_map(|service| Some(service.spec.as_ref()?.name()));
+    let deployed = names.filter(|name| view.service_named(name).is_some());
+
+    StoredProject {
+        name: request.project.clone(),
+        data: view.project_data(&request.project).unwrap_or_default(),
+        deployed: deployed.map(str::to_owned).collect(),
+        ..Default::default()
+    }
+}
+
+/// Whether the store knows a volume, so that it is unused on purpose if no record of a project names it.
+fn is_known(view: &View, volume: &str) -> bool {
+    !volume.is_empty()
+        && (of_volume(view, volume).next().is_some() || record(view, volume).is_released)
+}

@@ -1,0 +1,228 @@
+//! Decides when a deployment asks the nodes for the data of its project, and what in their answers the store lacks. The plan
+//! of the mounts then takes that data, and the plan of the data stops a deployment that would start without it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::{
+    local_volume::is_on_node,
+    swarm::{FoundData, FoundVolume, LocalVolume, PrepareRequest, ProjectData, UsedPlace},
+};
+
+/// How many places, and how many volumes, one deployment considers.
+const FOUND_MAX: usize = 2_000;
+
+/// What the store knows about the data of a project.
+#[derive(Debug, Default)]
+pub struct StoredProject {
+    pub name: String,
+    pub data: ProjectData,
+    /// The names of its deployed services.
+    pub deployed: BTreeSet<String>,
+    /// Those of the listed volumes that are bound, or were released.
+    pub known_volumes: BTreeSet<String>,
+}
+
+impl StoredProject {
+    /// Whether the nodes may have data for a deployment that the record lacks. That is never so for an unchanged project,
+    /// except after a restore.
+    pub fn may_lack_data_of(&self, request: &PrepareRequest) -> bool {
+        if request.is_for_restart || self.data.is_disposable() {
+            return false;
+        }
+
+        let mut specs = request.services.iter().filter_map(|service| service.spec.as_ref());
+        self.data.complete_until_unix_nanos.is_some()
+            || specs.any(|spec| !self.knows_service(spec.name()))
+    }
+
+    /// Returns what the store lacks of the notes and volumes that the nodes have `listed`.
+    pub fn unrecorded_data(
+        &self,
+        listed: &[LocalVolume],
+        node_name: impl Fn(&str) -> String,
+    ) -> FoundData {
+        let copies = Vec::from_iter(listed.iter().filter(|copy| is_current_copy(copy)));
+        let existing = BTreeSet::from_iter(copies.iter().map(|copy| copy.name.as_str()));
+
+        let mut notes = Vec::new();
+        for answer in listed {
+            for mut note in answer.used_places.iter().cloned() {
+                note.node_id.clone_from(&answer.node_id);
+                note.node_name = node_name(&answer.node_id);
+                note.is_missing |= !note.is_path() && !existing.contains(note.location.as_str());
+                notes.push(note);
+            }
+        }
+
+        // Data that was deleted still hides the older places of its path, which were left on purpose.
+        let mut places = self.last_places(&notes);
+        places.retain(|place| !place.is_missing);
+
+        let mut volumes = Vec::new();
+        for copy in copies {
+            if self.is_candidate(&copy.name, &notes, &places) && volumes.len() < FOUND_MAX {
+                volumes.push(FoundVolume {
+                    name: copy.name.clone(),
+                    node_id: copy.node_id.clone(),
+                    node_name: node_name(&copy.node_id),
+                    has_single_file: copy.has_single_file,
+                });
+            }
+        }
+
+        places.retain(|place| self.may_be_lost(place) && !self.knows_location(&place.location));
+        places.truncate(FOUND_MAX);
+        FoundData { places, volumes, ..Default::default() }
+    }
+
+    /// Returns the newest note about each path in a container. The recorded place of that path does not count, because a
+    /// restored manager starts new tasks there, however outdated it is.
+    fn last_places(&self, notes: &[UsedPlace]) -> Vec<UsedPlace> {
+        let uses = self.data.uses.iter();
+        let recorded = BTreeSet::from_iter(uses.map(|one| (&one.service, &one.location)));
+
+        let mut last_by_target = BTreeMap::new();
+        for note in notes.iter().filter(|note| !recorded.contains(&(&note.service, &note.location)))
+        {
+            let last = last_by_target.entry((&note.service, &note.target)).or_insert(note);
+            if note.generation > last.generation {
+                *last = note;
+            }
+        }
+        last_by_target.into_values().cloned().collect()
+    }
+
+    /// Whether a volume may have data of the project that the store lacks, and no path has gone on to another place since.
+    fn is_candidate(&self, volume: &str, notes: &[UsedPlace], last_places: &[UsedPlace]) -> bool {
+        if self.known_volumes.contains(volume) {
+            return false;
+        }
+
+        let own_notes = Vec::from_iter(notes.iter().filter(|note| note.location == volume));
+        if own_notes.is_empty() {
+            return volume.starts_with(&format!("{}_", self.name));
+        }
+
+        let has_successor = |note: &UsedPlace| {
+            last_places.iter().any(|last| last.has_target_of(note) && last.location != volume)
+        };
+        !own_notes.into_iter().all(has_successor)
+    }
+
+    /// Whether the deployment that has led to a note may be missing from the record.
+    fn may_be_lost(&self, place: &UsedPlace) -> bool {
+        let is_later_than_record =
+            self.data.complete_until_unix_nanos.is_some_and(|until| place.generation > until);
+
+        is_later_than_record || !self.knows_service(&place.service)
+    }
+
+    fn knows_service(&self, service: &str) -> bool {
+        self.deployed.contains(service)
+            || self.data.reserved_service_ids.contains_key(service)
+            || self.data.uses.iter().any(|one| one.service == service)
+    }
+
+    /// Whether the store knows that a place is in use, was left on purpose, or has moved.
+    fn knows_location(&self, location: &str) -> bool {
+        let mut uses = self.data.uses.iter().chain(&self.data.left_uses);
+        let mut moved = self.data.relocations.iter().flat_map(|relocation| &relocation.paths);
+
+        self.known_volumes.contains(location)
+            || uses.any(|one| one.location == location)
+            || moved.any(|path| path.provides(location))
+    }
+}
+
+/// Whether an entry of a listing is a volume with data on its node, which no move has superseded.
+fn is_current_copy(listed: &LocalVolume) -> bool {
+    let is_superseded = listed.identity.as_ref().is_some_and(|identity| identity.is_superseded);
+
+    !listed.name.is_empty() && !is_superseded && is_on_node(&listed.driver, &listed.options)
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::swarm::{StackService, data_use::Kind};
+
+    use super::*;
+
+    const FOLDER: &str = "/srv/shop/data";
+    const VOLUME: &str = "shop_data-1234";
+
+    fn place(kind: Kind, location: &str, generation: i64) -> UsedPlace {
+        let mounted = UsedPlace::at(kind, "/data", location);
+        UsedPlace { service: "shop_db".into(), generation, ..mounted }
+    }
+
+    fn note(kind: Kind, location: &str, generation: i64) -> LocalVolume {
+        LocalVolume { used_places: vec![place(kind, location, generation)], ..Default::default() }
+    }
+
+    fn volume() -> LocalVolume {
+        LocalVolume { name: VOLUME.into(), driver: "local".into(), ..Default::default() }
+    }
+
+    fn shop() -> StoredProject {
+        StoredProject { name: "shop".into(), ..Default::default() }
+    }
+
+    fn found_locations(stored: &StoredProject, listed: &[LocalVolume]) -> Vec<String> {
+        let found = stored.unrecorded_data(listed, str::to_owned);
+        found.places.into_iter().map(|place| place.location).collect()
+    }
+
+    #[test]
+    fn volume_of_a_moved_folder_outranks_the_original() {
+        let listed = [note(Kind::NodePath, FOLDER, 1), note(Kind::SentFolder, VOLUME, 2), volume()];
+
+        assert_eq!(found_locations(&shop(), &listed), [VOLUME]);
+    }
+
+    #[test]
+    fn volume_that_a_folder_has_replaced_is_no_candidate() {
+        let listed = [note(Kind::SentFolder, VOLUME, 1), note(Kind::NodePath, FOLDER, 2), volume()];
+
+        assert_eq!(found_locations(&shop(), &listed), [FOLDER]);
+        assert!(shop().unrecorded_data(&listed, str::to_owned).volumes.is_empty());
+    }
+
+    #[test]
+    fn deleted_volume_does_not_bring_back_an_earlier_place() {
+        let listed = [note(Kind::NodePath, FOLDER, 1), note(Kind::SentFolder, VOLUME, 2)];
+
+        assert!(found_locations(&shop(), &listed).is_empty());
+    }
+
+    #[test]
+    fn data_that_was_left_on_purpose_is_not_found() {
+        let mut stored = shop();
+        stored.data.left_uses.push(place(Kind::NodePath, FOLDER, 1).to_use());
+
+        assert!(found_locations(&stored, &[note(Kind::NodePath, FOLDER, 1)]).is_empty());
+    }
+
+    #[test]
+    fn restored_record_lacks_only_the_places_from_after_its_backup() {
+        let listed = [note(Kind::NodePath, "/srv/other", 5), note(Kind::NodePath, FOLDER, 9)];
+        let mut stored = shop();
+        stored.data.uses.push(place(Kind::NodePath, FOLDER, 1).to_use());
+
+        for (until, count) in [(None, 0), (Some(6), 0), (Some(4), 1)] {
+            stored.data.complete_until_unix_nanos = until;
+            assert_eq!(found_locations(&stored, &listed).len(), count, "{until:?}");
+        }
+    }
+
+    #[test]
+    fn nodes_are_not_asked_about_deployed_services() {
+        let mut service = StackService::default();
+        service.spec.get_or_insert_default().annotations.get_or_insert_default().name =
+            "shop_db".into();
+        let request = PrepareRequest { services: vec![service], ..Default::default() };
+        let deployed = StoredProject { deployed: ["shop_db".to_owned()].into(), ..shop() };
+
+        assert!(shop().may_lack_data_of(&request));
+        assert!(!deployed.may_lack_data_of(&request));
+    }
+}
