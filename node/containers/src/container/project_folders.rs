@@ -35,7 +35,7 @@ const LAST_LOOK_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct ProjectFolders {
     /// The name that each path has in `volume use`.
     names: RefCell<BTreeMap<String, String>>,
-    /// What the status of the task says about folders that were replaced.
+    /// What the status of the task says about folders and files that were replaced.
     remarks: RefCell<Vec<String>>,
 }
 
@@ -55,6 +55,10 @@ impl ProjectFolders {
 
     pub(super) fn contains(&self, source: &str) -> bool {
         self.names.borrow().contains_key(source)
+    }
+
+    pub(super) fn add_remark(&self, remark: String) {
+        self.remarks.borrow_mut().push(remark);
     }
 
     pub(super) fn remarks(&self) -> Vec<String> {
@@ -106,7 +110,7 @@ impl TaskContainer {
         if state == FolderState::Replaced && is_folder(source).await {
             let remark = format!("{source} is another folder than at the last start");
             tracing::warn!(task_id = self.task.id, source, "task starts on a replaced folder");
-            self.project_folders.remarks.borrow_mut().push(remark);
+            self.project_folders.add_remark(remark);
         }
         Ok(())
     }

@@ -88,10 +88,14 @@ impl JournalFolder {
         paths.filter(|path| path.symlink_metadata().is_ok()).collect()
     }
 
-    /// Whether a journal was saved after a time.
-    pub(crate) fn has_journal_saved_after(&self, time: SystemTime) -> bool {
-        let mut journals = self.journals().into_iter().flat_map(fs::symlink_metadata);
-        journals.any(|journal| change_time(&journal) > time)
+    /// Returns when the newest journal was saved.
+    pub(super) fn last_save(&self) -> Option<SystemTime> {
+        let journals = self.journals().into_iter().flat_map(fs::symlink_metadata);
+        journals.map(|journal| change_time(&journal)).max()
+    }
+
+    pub(super) fn create(&self) -> io::Result<()> {
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.0)
     }
 
     /// Saves a journal from the archive of a container, unless its file has changed. Returns false if the entry is empty,
@@ -144,7 +148,7 @@ impl JournalFolder {
         content: &mut impl Read,
         attributes: &JournalAttributes,
     ) -> io::Result<()> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
+        self.create()?;
         let available = available_and_size(&self.0).filter(|[_, size]| *size > 0);
         check_size(attributes.bytes, available.map(|[available, _]| available), &self.0)?;
 

@@ -2,7 +2,8 @@
 //!
 //! A database writes its journal beside its file, and so into the container. The node saves the journal when the
 //! container has ended, and gives it to the next container. A saved journal has the modification time of its file. Once the two times
-//! differ, the file has changed without the journal, which would now damage it.
+//! differ, the file has changed without the journal, which would now damage it. For a file of the node, a checksum then
+//! tells whether the content is still the same.
 
 use std::{
     fs::{self, File},
@@ -15,8 +16,9 @@ use std::{
 use nix::fcntl::OFlag;
 use protocol::project_path::FILE_NAME;
 
-use super::journal_folder::{
-    FileAtExit, JOURNAL_ENDINGS, JournalAttributes, JournalFolder, change_time,
+use super::{
+    journal_base::{BaseRecord, FileContent, JournalBase},
+    journal_folder::{FileAtExit, JOURNAL_ENDINGS, JournalAttributes, JournalFolder, change_time},
 };
 
 /// A file that containers mount singly.
@@ -24,16 +26,23 @@ use super::journal_folder::{
 pub struct JournaledFile {
     file: PathBuf,
     folder: JournalFolder,
+    /// Only a file of the node has one.
+    base: Option<BaseRecord>,
 }
 
 impl JournaledFile {
     /// Returns the file in a volume or in an unpacked archive. Its journals are beside it, and so travel with it.
     pub fn in_folder(folder: &Path) -> Self {
-        Self { file: folder.join(FILE_NAME), folder: JournalFolder::new(folder.to_owned()) }
+        Self {
+            file: folder.join(FILE_NAME),
+            folder: JournalFolder::new(folder.to_owned()),
+            base: None,
+        }
     }
 
     /// Returns a file of the node, or `None` if the path is no regular file. Its journals are in `store`, under a name
-    /// that stays when the project folder moves. Those that were saved while the file was away are confirmed now.
+    /// that stays when the project folder moves. Those that were saved while the file was away are confirmed now, and a copy
+    /// gets those of its original.
     pub(crate) fn on_node(file: &Path, store: &Path) -> Option<Self> {
         let metadata = fs::metadata(file).ok().filter(fs::Metadata::is_file)?;
         let birth = metadata.created().unwrap_or(SystemTime::UNIX_EPOCH);
@@ -41,7 +50,11 @@ impl JournaledFile {
             birth.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos();
 
         let folder = JournalFolder::new(store.join(format!("{}-{birth_nanos}", metadata.ino())));
-        let found = Self { file: file.to_owned(), folder };
+        let base = Some(BaseRecord::for_file(file, store));
+        let found = Self { file: file.to_owned(), folder, base };
+        if let Err(error) = found.take_journals_of_original() {
+            tracing::warn!(file = %file.display(), %error, "saved journal not given to a copy");
+        }
         for ending in JOURNAL_ENDINGS {
             if let Err(error) = found.confirm_journal(ending) {
                 tracing::warn!(file = %file.display(), %error, "saved journal not confirmed");
@@ -61,6 +74,9 @@ impl JournaledFile {
 
     /// Copies the journals of the same file from another folder.
     pub fn copy_journals_from(&self, other: &Self) -> io::Result<()> {
+        // Even an empty folder keeps a restored file from getting the newer journals of the file that it replaces.
+        self.folder.create()?;
+
         for ending in JOURNAL_ENDINGS {
             let Some(mut journal) = other.open_journal(ending)? else { continue };
 
@@ -75,6 +91,65 @@ impl JournaledFile {
             self.folder.write(&self.folder.journal_path(ending), &mut journal, &attributes)?;
         }
         Ok(())
+    }
+
+    /// Records the content to which the journals belong that were just saved, unless the file has changed since it had the time
+    /// `modified`. Blocks.
+    pub(crate) fn record_base(&self, modified: SystemTime) -> io::Result<()> {
+        let Some(record) = &self.base else { return Ok(()) };
+        let Some(saved_at) = self.folder.last_save() else { return Ok(()) };
+
+        let content = FileContent::of(&self.file)?;
+        if self.modified()? != modified {
+            return Ok(());
+        }
+
+        let folder = self.folder.path().to_owned();
+        record.save(&JournalBase {
+            content,
+            saved_at,
+            modified_at_exit: modified,
+            folder,
+            modified,
+        })
+    }
+
+    /// Whether the file has the content that it had with the modification time `time_at_exit`.
+    pub(crate) fn has_content_of(&self, time_at_exit: SystemTime) -> bool {
+        self.modified().ok() == Some(time_at_exit)
+            || self.present_base().is_some_and(|base| base.modified_at_exit == time_at_exit)
+    }
+
+    /// Whether a journal was saved after a time. Passing journals on to a copy does not count.
+    pub(crate) fn has_journal_saved_after(&self, time: SystemTime) -> bool {
+        let recorded = self.present_base().map(|base| base.saved_at);
+
+        recorded.or_else(|| self.folder.last_save()).is_some_and(|saved_at| saved_at > time)
+    }
+
+    /// Returns the folder that keeps the journals of the last container on this path, if the file has other content by now.
+    pub(crate) fn set_aside_outdated_journals(&self) -> io::Result<Option<PathBuf>> {
+        let Some(base) = self.base.as_ref().and_then(BaseRecord::load) else { return Ok(None) };
+        let journals = self.unclaimed_journals(&base);
+        if journals.is_empty() {
+            return Ok(None);
+        }
+
+        // Those of another inode stay, because they follow their file if that has only moved.
+        if base.folder == self.folder.path() {
+            for journal in journals {
+                let mut aside = journal.clone().into_os_string();
+                aside.push(".outdated");
+                fs::rename(journal, aside)?;
+            }
+        }
+        Ok(Some(base.folder))
+    }
+
+    /// Deletes the saved journals, and the record of their content.
+    pub(crate) fn forget_journals(&self) -> io::Result<()> {
+        self.base.iter().try_for_each(BaseRecord::remove)?;
+        self.folder.clear()
     }
 
     /// Returns the modification time of the file.
@@ -109,6 +184,49 @@ impl JournaledFile {
             }
         }
         archive.finish()
+    }
+
+    /// Returns the record for this path, if it is about the present file.
+    fn present_base(&self) -> Option<JournalBase> {
+        self.base.as_ref()?.load().filter(|base| self.is_described_by(base))
+    }
+
+    fn is_described_by(&self, base: &JournalBase) -> bool {
+        base.folder == self.folder.path() && self.modified().ok() == Some(base.modified)
+    }
+
+    /// Returns the journals of a record, unless the present file has them already, or has come with its own, as from a restore.
+    fn unclaimed_journals(&self, base: &JournalBase) -> Vec<PathBuf> {
+        let has_own_folder = base.folder != self.folder.path() && self.folder.path().exists();
+        if self.is_described_by(base) || has_own_folder {
+            return Vec::new();
+        }
+
+        JournalFolder::new(base.folder.clone()).journals()
+    }
+
+    /// Gives the file the journals that were saved for its path, if it is another file with the same content. Blocks.
+    fn take_journals_of_original(&self) -> io::Result<()> {
+        let Some(record) = &self.base else { return Ok(()) };
+        let Some(base) = record.load() else { return Ok(()) };
+        let Some(content) = &base.content else { return Ok(()) };
+
+        let journals = self.unclaimed_journals(&base);
+        let modified = self.modified()?;
+        if journals.is_empty() || !content.is_in(&self.file)? {
+            return Ok(());
+        }
+
+        // After a crash between these steps, the journals are either valid, or the next call repeats the steps.
+        for journal in journals {
+            let journal = File::open(journal)?;
+            journal.set_modified(modified)?;
+            journal.sync_all()?;
+        }
+        if base.folder != self.folder.path() {
+            fs::rename(&base.folder, self.folder.path())?;
+        }
+        record.save(&JournalBase { folder: self.folder.path().to_owned(), modified, ..base })
     }
 
     /// Makes an unconfirmed journal a saved one if the file has not changed since its container has ended.
@@ -231,6 +349,70 @@ mod tests {
         fs::rename(&unpacked.file, &new_path).unwrap();
 
         assert_eq!(packed_count(&JournaledFile::on_node(&new_path, store.path()).unwrap()), 1);
+    }
+
+    /// Returns a store, and a file of the node whose container has left a journal in that store.
+    fn stopped_on_node(unpacked: &JournaledFile) -> (TempDir, JournaledFile) {
+        let store = TempDir::new().unwrap();
+        let file = JournaledFile::on_node(&unpacked.file, store.path()).unwrap();
+
+        file.copy_journals_from(unpacked).unwrap();
+        file.record_base(file.modified().unwrap()).unwrap();
+        (store, file)
+    }
+
+    /// Gives a file new content and another modification time, and looks at it again.
+    fn rewritten(path: &Path, content: &str, store: &TempDir) -> JournaledFile {
+        fs::write(path, content).unwrap();
+        File::open(path).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+
+        JournaledFile::on_node(path, store.path()).unwrap()
+    }
+
+    #[test]
+    fn journal_returns_with_a_copy_of_its_file() {
+        for is_new_inode in [false, true] {
+            let (volume, unpacked) = volume_with_journal();
+            let (store, original) = stopped_on_node(&unpacked);
+            let time_at_exit = original.modified().unwrap();
+            let saved_at = original.folder.last_save().unwrap();
+            if is_new_inode {
+                fs::rename(&original.file, volume.path().join("away")).unwrap();
+            }
+
+            let copy = rewritten(&original.file, "tables", &store);
+
+            assert_eq!(packed_count(&copy), 1);
+            assert!(copy.has_content_of(time_at_exit));
+            assert!(!copy.has_journal_saved_after(saved_at));
+        }
+    }
+
+    #[test]
+    fn journal_of_other_content_is_kept_aside() {
+        let (_volume, unpacked) = volume_with_journal();
+        let (store, original) = stopped_on_node(&unpacked);
+
+        let other = rewritten(&original.file, "TABLES", &store);
+        let folder = other.set_aside_outdated_journals().unwrap().unwrap();
+        other.forget_journals().unwrap();
+
+        assert_eq!(packed_count(&other), 0);
+        assert_eq!(fs::read_to_string(folder.join("swarm-file-wal.outdated")).unwrap(), "rows");
+    }
+
+    #[test]
+    fn restored_file_gets_no_journal_of_the_file_that_it_replaces() {
+        let (_volume, unpacked) = volume_with_journal();
+        let (store, original) = stopped_on_node(&unpacked);
+        let (_archive, archived) = volume_with_journal();
+        archived.folder.clear().unwrap();
+
+        let staged = JournaledFile::on_node(&archived.file, store.path()).unwrap();
+        staged.copy_journals_from(&archived).unwrap();
+        fs::rename(&archived.file, &original.file).unwrap();
+
+        assert_eq!(packed_count(&JournaledFile::on_node(&original.file, store.path()).unwrap()), 0);
     }
 
     #[test]

@@ -20,6 +20,8 @@ impl TaskContainer {
         container_id: &str,
     ) -> Result<(), ExecutorError> {
         for single in self.single_files().await? {
+            self.report_outdated_journals(&single);
+
             if !single.file.saved_journals().is_empty() {
                 self.upload_journals(container_id, &single).await?;
             }
@@ -31,6 +33,20 @@ impl TaskContainer {
     pub(in crate::container) async fn forget_delivered_journals(&self) {
         let files = self.single_files().await.unwrap_or_default();
         files.iter().for_each(SingleFile::forget_journals);
+    }
+
+    /// Says in the status of the task where the journals are that would damage the present file.
+    fn report_outdated_journals(&self, single: &SingleFile) {
+        let target = &single.target;
+
+        match single.file.set_aside_outdated_journals() {
+            Ok(Some(folder)) => self.project_folders.add_remark(format!(
+                "{target} has changed, so it starts without its journal, which is kept in {}",
+                folder.display()
+            )),
+            Ok(None) => {}
+            Err(error) => tracing::warn!(path = target, %error, "outdated journal not set aside"),
+        }
     }
 
     async fn upload_journals(

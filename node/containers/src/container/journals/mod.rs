@@ -67,7 +67,7 @@ impl TaskContainer {
 
         for SingleFile { file, target } in self.single_files().await? {
             if let Some(time_at_exit) = times.get(&target)
-                && file.modified().ok() != Some(*time_at_exit)
+                && !file.has_content_of(*time_at_exit)
             {
                 return Ok(true);
             }
@@ -81,9 +81,7 @@ impl TaskContainer {
         let Some(own_save) = self.journal_record_time(creator) else { return Ok(false) };
 
         let files = self.single_files().await?;
-        Ok(files
-            .iter()
-            .any(|single| single.file.journal_folder().has_journal_saved_after(own_save)))
+        Ok(files.iter().any(|single| single.file.has_journal_saved_after(own_save)))
     }
 
     /// Marks the journals as unsaved if the container has run since their save, which happens while no daemon runs.

@@ -10,6 +10,7 @@ use std::{
 use actors_agent::agent::traits::ExecutorError;
 use bollard::Docker;
 use protocol::wire::mount::Type;
+use tokio::task::spawn_blocking;
 
 use super::{record::JournalRecord, single_files::SingleFile};
 use crate::{
@@ -49,7 +50,25 @@ impl TaskContainer {
             // For a file that has changed or moved, no time matches, so this container does not start again.
             times.insert(file.target, file.state.modified().unwrap_or(SystemTime::UNIX_EPOCH));
         }
+        self.record_bases(&times).await?;
         self.store_journal_record(&JournalRecord::Saved(times))
+    }
+
+    /// Records the content of the files whose journals are saved. A failure does not hold up the end of the task, because only
+    /// a copy of a file needs that record.
+    async fn record_bases(
+        &self,
+        times: &BTreeMap<String, SystemTime>,
+    ) -> Result<(), ExecutorError> {
+        for SingleFile { file, target } in self.single_files().await? {
+            let Some(modified) = times.get(&target).copied() else { continue };
+
+            let recorded = spawn_blocking(move || file.record_base(modified)).await;
+            if let Err(error) = recorded.unwrap_or_else(|panic| Err(panic.into())) {
+                tracing::warn!(path = target, %error, "content of a journal's file not recorded");
+            }
+        }
+        Ok(())
     }
 
     /// Returns the files of the last run, which has ended at `exit`.

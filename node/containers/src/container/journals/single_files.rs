@@ -24,7 +24,7 @@ pub(super) struct SingleFile {
 
 impl SingleFile {
     pub(super) fn forget_journals(&self) {
-        if let Err(error) = self.file.journal_folder().clear() {
+        if let Err(error) = self.file.forget_journals() {
             tracing::warn!(path = self.target, %error, "saved journal not deleted");
         }
     }
