@@ -4,7 +4,7 @@ use actors_placement::bindings::{MAIN, binding};
 use actors_state::store::View;
 use protocol::{
     objects::Service,
-    wire::{Mount, mount::Type},
+    wire::{Mount, ServiceSpec, mount::Type},
 };
 
 /// Returns a warning for each path at which a service finds other data since its last update.
@@ -19,7 +19,7 @@ pub(crate) fn warnings(view: &View, service: &Service) -> Vec<String> {
         let is_unchanged = replacement.is_some_and(|new| new.has_source_of(old));
         // Many bind mounts are sockets or source code, so only their replacement is worth a warning.
         let is_removed_bind_mount = replacement.is_none() && old.r#type() == Type::Bind;
-        if is_unchanged || is_removed_bind_mount {
+        if is_unchanged || is_removed_bind_mount || has_followed_data(service, old) {
             continue;
         }
 
@@ -32,6 +32,19 @@ pub(crate) fn warnings(view: &View, service: &Service) -> Vec<String> {
         }
     }
     warnings
+}
+
+/// Whether a mount has another source only because its data has moved, as with its project folder. A place then keeps its ID.
+fn has_followed_data(service: &Service, old: &Mount) -> bool {
+    let earlier = service.previous_spec.as_ref().and_then(|spec| place_id(spec, old));
+
+    earlier.is_some() && earlier == place_id(&service.spec, old)
+}
+
+/// Returns the ID of the place that a spec has at the target of a mount.
+fn place_id<'s>(spec: &'s ServiceSpec, mount: &Mount) -> Option<&'s str> {
+    let fact = spec.places()?.of_mount(mount)?;
+    Some(fact.place_id.as_str()).filter(|id| !id.is_empty())
 }
 
 /// Names the place where a mount has lasting data, if it has any.

@@ -1,5 +1,7 @@
 //! Tests of the warning about data that an update has taken away.
 
+use protocol::swarm::{PlacedMount, ServicePlaces};
+
 use super::*;
 use crate::local_volumes::logic::dropped;
 
@@ -66,4 +68,25 @@ fn removed_bind_mount_causes_no_warning() {
 #[test]
 fn volume_that_was_never_used_causes_no_warning() {
     assert_eq!(warnings(&["unused:/db"], &["data:/db"]), "");
+}
+
+#[test]
+fn only_a_path_with_another_place_is_reported() {
+    let placed = |mount: &str, place_id: &str| {
+        let fact =
+            PlacedMount { target: "/db".into(), key: "./db".into(), place_id: place_id.into() };
+        let mut spec = spec_with(&[mount]);
+        spec.set_places(ServicePlaces { mounts: vec![fact], ..Default::default() });
+        Some(spec)
+    };
+
+    for (place_id, count) in [("first", 0), ("second", 1)] {
+        let service = Service::from(wire::Service {
+            previous_spec: placed("/old/db:/db", "first"),
+            spec: placed("/new/db:/db", place_id),
+            ..Default::default()
+        });
+
+        assert_eq!(dropped::warnings(&cluster_bound_to("a"), &service).len(), count);
+    }
 }
