@@ -171,6 +171,11 @@ pub fn is_named_like_configuration(path: &str) -> bool {
     CONFIGURATION_ENDINGS.split(' ').any(|ending| path.ends_with(ending))
 }
 
+/// Whether a path is named like settings that programs often save themselves, such as `state.json`.
+pub fn is_named_like_state(path: &str) -> bool {
+    [".ini", ".json", ".txt", ".xml"].iter().any(|ending| path.ends_with(ending))
+}
+
 impl Mount {
     /// Whether the target is named like a file that programs only read.
     pub fn is_named_like_configuration(&self) -> bool {

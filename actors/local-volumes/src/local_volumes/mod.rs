@@ -19,6 +19,7 @@ mod pause;
 mod project_folders;
 mod sent_folders;
 mod stack_chores;
+mod stop_check;
 mod surveyor;
 #[cfg(test)]
 mod tests;

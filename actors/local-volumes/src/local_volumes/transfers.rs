@@ -109,6 +109,7 @@ impl VolumeCalls {
         group: &VolumeGroup,
         lease: &HoldLease,
     ) -> Result<(), Error> {
+        self.check_nothing_lost_by_stop(group).await?;
         self.write(self.hold_of(group, lease)).await?;
         self.wait_for_stop(group, lease).await
     }
@@ -119,6 +120,7 @@ impl VolumeCalls {
         group: &VolumeGroup,
         lease: &HoldLease,
     ) -> Result<(), Error> {
+        self.check_nothing_lost_by_stop(group).await?;
         self.hold_in_turn(group, lease, self.hold_of(group, lease)).await?;
         self.wait_for_stop(group, lease).await
     }

@@ -9,6 +9,7 @@ use protocol::{
     objects::unix_nanos,
     swarm::MountedFile,
     wire::{Mount, ServiceSpec},
+    writers::is_named_like_state,
 };
 use ring::digest::{SHA256, digest};
 
@@ -17,9 +18,6 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The folder with the scripts that the images of databases run only for new data.
 pub(super) const INIT_SCRIPTS: &str = "/docker-entrypoint-initdb.d";
-
-/// How the names of settings end that programs often save themselves.
-const STATE_ENDINGS: [&str; 4] = [".ini", ".json", ".txt", ".xml"];
 
 /// Returns the files of a service that runs on this machine.
 pub(super) fn read(spec: &ServiceSpec, stack: &Stack) -> Vec<MountedFile> {
@@ -35,7 +33,7 @@ fn has_settings(mount: &Mount, stack: &Stack) -> bool {
 }
 
 fn may_be_written(mount: &Mount) -> bool {
-    let may_hold_state = STATE_ENDINGS.iter().any(|ending| mount.target.ends_with(ending));
+    let may_hold_state = is_named_like_state(&mount.target);
     !mount.readonly && (may_hold_state || !mount.is_named_like_configuration())
 }
 

@@ -42,14 +42,6 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
 const RESTART_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The paths of projects in a group, as their node has found them.
-struct ListedPaths {
-    /// Those that have their data.
-    found: Vec<LocalVolume>,
-    /// Whether a task could not start again, because a folder is missing or replaced.
-    has_lost_any: bool,
-}
-
 impl VolumeCalls {
     /// Returns the groups that a backup should get, and the mounts that it cannot get.
     pub fn list_groups(&self, request: ListGroupsRequest) -> VolumeCatalog {
@@ -84,8 +76,7 @@ impl VolumeCalls {
         names.retain(|name| written.iter().all(|path| path.name() != *name));
 
         let mut copies = self.copies_to_save(&request.node_id, &names, mode, &parts).await?;
-        let paths = self.paths_to_save(&request.node_id, &written, &parts).await?;
-        copies.extend(paths.found);
+        copies.extend(self.paths_to_save(&request.node_id, &written, &parts).await?);
         if !request.stop || copies.is_empty() {
             return self
                 .while_leased(&lease, self.send_archives(copies, mode, &lease, &parts))
@@ -107,11 +98,6 @@ impl VolumeCalls {
         }
 
         check_stoppable(&self.store.view(), &copies)?;
-        if paths.has_lost_any && self.running_count(&group) > 0 {
-            return Err(refused(
-                "its tasks are not stopped, because a folder that they need to start again is lost",
-            ));
-        }
 
         if let Some(notice) = stop_notice {
             self.while_leased(&lease, send_notice(&parts, notice)).await?;
@@ -217,13 +203,13 @@ impl VolumeCalls {
         Ok(copies)
     }
 
-    /// Asks the node for paths of projects, and tells the client which of them lack their data.
+    /// Asks the node for paths of projects. Returns those that have their data, and tells the client of the others.
     async fn paths_to_save(
         &self,
         node: &str,
         written: &[ProjectPath],
         parts: &mpsc::Sender<VolumePart>,
-    ) -> Result<ListedPaths, Error> {
+    ) -> Result<Vec<LocalVolume>, Error> {
         let mut found = self.find_with_paths(node, &[], written).await?;
 
         let view = self.store.view();
@@ -234,16 +220,10 @@ impl VolumeCalls {
         let replaced = found.extract_if(.., |copy| paths::lacks_data(copy));
         omissions.extend(replaced.filter_map(|copy| paths::replaced(&view, &copy)));
 
-        let holds_tasks = |copy: &LocalVolume| {
-            copy.project_path.as_ref().is_some_and(|path| path.state().holds_tasks())
-        };
-        let has_lost_any = omissions.iter().any(|omission| !omission.is_dispensable)
-            || found.iter().any(holds_tasks);
-
         for omission in omissions {
             send(parts, Content::Omission(omission)).await?;
         }
-        Ok(ListedPaths { found, has_lost_any })
+        Ok(found)
     }
 
     async fn send_archives(

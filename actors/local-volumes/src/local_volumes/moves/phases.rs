@@ -72,6 +72,8 @@ impl VolumeCalls {
 
     /// The phase `STOPPING`: holds the volumes in their turn, and waits for the end of their tasks.
     async fn stop_for_move(&self, plan: &MovePlan, lease: &HoldLease) -> Result<(), Error> {
+        self.check_nothing_lost_by_stop(&plan.moved.group).await?;
+
         let id = lease.id.clone();
         let group = plan.moved.group.clone();
         let target = plan.target.clone();

@@ -9,12 +9,13 @@ use protocol::{
     swarm::{
         BackupOmission, FolderState, LocalVolume, MountPlace, ProjectPath, SavedGroup, SavedVolume,
     },
+    writers::{is_named_like_configuration, is_named_like_state},
 };
 
 use crate::control::logic::docker_managers::docker_manager;
 
 /// Whether a backup can get the paths on a node. A Docker manager would not hold their tasks.
-fn are_savable(view: &View, node: &str) -> bool {
+pub(crate) fn are_savable(view: &View, node: &str) -> bool {
     view.node_program(node).has_extensions() && docker_manager(view).is_none()
 }
 
@@ -35,12 +36,36 @@ pub(crate) fn missing(view: &View, path: &ProjectPath) -> BackupOmission {
     lost(view, path, "it does not exist")
 }
 
-/// Whether a listed path no longer leads to the data of its tasks. A running container keeps the folder of its start.
+/// Whether a listed path no longer leads to the data of its tasks. A running container keeps the folder or the file of its
+/// start.
 pub(crate) fn lacks_data(copy: &LocalVolume) -> bool {
     let Some(path) = &copy.project_path else { return false };
     let has_lost_files = matches!(path.state(), FolderState::Emptied | FolderState::Deleted);
 
-    has_lost_files || (path.state() == FolderState::Replaced && copy.is_open && !path.is_file)
+    has_lost_files
+        || (path.state() == FolderState::Replaced && copy.is_open && !is_settings_file(path))
+}
+
+/// Whether a path is a file that only people write, such as `nginx.conf`. Editors replace such a file, and the new one counts.
+fn is_settings_file(path: &ProjectPath) -> bool {
+    path.is_file && is_named_like_configuration(&path.key) && !is_named_like_state(&path.key)
+}
+
+/// Says why the running tasks that mount the `written` paths must not stop: their containers have the only copy of some files,
+/// or could not start again. `found` is what their node has listed for these paths.
+pub(crate) fn obstacle_to_stop(
+    view: &View,
+    written: &[ProjectPath],
+    found: &[LocalVolume],
+) -> Option<String> {
+    written.iter().find_map(|path| {
+        let Some(copy) = found.iter().find(|copy| copy.name == path.name()) else {
+            return Some(format!("{} does not exist: put it back", path.path));
+        };
+
+        let holds_tasks = copy.project_path.as_ref().is_some_and(|path| path.state().holds_tasks());
+        (holds_tasks || lacks_data(copy)).then(|| describe_replacement(view, copy))
+    })
 }
 
 /// Says what to do about a listed path that lacks its data.
@@ -55,6 +80,13 @@ pub(crate) fn replaced(view: &View, copy: &LocalVolume) -> Option<BackupOmission
 }
 
 fn cause_of_replacement(view: &View, copy: &LocalVolume) -> String {
+    let is_file = copy.project_path.as_ref().is_some_and(|path| path.is_file);
+    if is_file {
+        return "was replaced since its tasks started, and they still use the earlier file: copy \
+                what you need out of their containers with `cat`, and then restart them"
+            .to_owned();
+    }
+
     format!(
         "was replaced since its tasks started: put the earlier one back, or accept this one with \
          {} and restart them",
@@ -157,4 +189,28 @@ pub(crate) fn record_restore(
     }
 
     tx.put_project(&found.project, &record)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn replaced_file(key: &str, is_open: bool) -> LocalVolume {
+        let mut path = ProjectPath { key: key.into(), is_file: true, ..Default::default() };
+        path.set_state(FolderState::Replaced);
+
+        LocalVolume { project_path: Some(path.into()), is_open, ..Default::default() }
+    }
+
+    #[test]
+    fn replaced_file_lacks_the_data_of_a_running_container() {
+        assert!(lacks_data(&replaced_file("./shop.db", true)));
+        assert!(lacks_data(&replaced_file("./orders.json", true)));
+        assert!(!lacks_data(&replaced_file("./shop.db", false)));
+    }
+
+    #[test]
+    fn settings_that_an_editor_has_replaced_are_saved() {
+        assert!(!lacks_data(&replaced_file("./nginx.conf", true)));
+    }
 }
