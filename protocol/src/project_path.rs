@@ -8,7 +8,7 @@ use std::{
 
 use crate::{
     container_option::volume_name,
-    swarm::{FolderState, MountPlace, ProjectPath},
+    swarm::{FolderState, MountPlace, MountSource, ProjectPath, mount_source::Kind},
     wire::{Mount, NodeDescription, TaskSpec, mount::Type},
 };
 
@@ -52,7 +52,19 @@ impl FolderState {
     }
 }
 
+impl MountSource {
+    /// Whether the checkout has nothing there that a service could need, as with a path that Git ignores.
+    pub fn lacks_files(&self) -> bool {
+        self.kind() == Kind::Absent || (self.is_empty && !self.has_dotfiles)
+    }
+}
+
 impl MountPlace {
+    /// Whether its key has last led to this place through a link in the project folder with this identity.
+    pub fn is_linked_from(&self, folder_identity: &str) -> bool {
+        !folder_identity.is_empty() && self.link_folder_identity == folder_identity
+    }
+
     /// Whether a volume stands for the path.
     pub fn is_volume(&self) -> bool {
         self.path.is_empty() && self.node_id.is_empty()

@@ -16,6 +16,9 @@ use protocol::{
 
 use crate::{Condition, FileRole, SECRET_BYTES_MAX, Stack, StackService};
 
+/// The entries that say nothing about the content of their folder.
+const PLACEHOLDER_NAMES: [&str; 5] = [".git", ".gitkeep", ".gitignore", ".keep", ".DS_Store"];
+
 impl Stack {
     /// Returns the request to prepare this stack. `local_node` is the node that can mount the project folder, if any.
     pub fn prepare_request(&self, local_node: Option<&str>) -> PrepareRequest {
@@ -71,12 +74,14 @@ impl Stack {
 
         for mount in services.flat_map(|service| service.spec.bind_mounts()) {
             let path = Path::new(&mount.source);
+            let is_empty = is_empty_folder(path);
             let source = MountSource {
                 written_path: self.relative_sources.get(&mount.source).cloned(),
                 resolved_path: resolved(path).display().to_string(),
                 kind: kind_of(path).into(),
                 declaration: self.declaration_of(path).into(),
-                is_empty: is_empty_folder(path),
+                is_empty,
+                has_dotfiles: is_empty && has_dotfiles(path),
             };
             sources.insert(mount.source.clone(), source);
         }
@@ -139,6 +144,17 @@ pub fn is_empty_folder(path: &Path) -> bool {
     entries.flatten().all(|entry| {
         let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
         !may_be_data(&entry.file_name(), is_folder) || (is_folder && is_empty_folder(&entry.path()))
+    })
+}
+
+/// Whether an otherwise empty folder has a file at any depth that is no placeholder.
+fn has_dotfiles(folder: &Path) -> bool {
+    let Ok(entries) = fs::read_dir(folder) else { return false };
+
+    entries.flatten().any(|entry| {
+        let is_placeholder = PLACEHOLDER_NAMES.iter().any(|name| entry.file_name() == *name);
+        let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
+        !is_placeholder && (!is_folder || has_dotfiles(&entry.path()))
     })
 }
 

@@ -47,6 +47,7 @@ pub(super) fn replace_bind_mounts(
         stack: &request.project,
         path: Path::new(&checkout.folder),
         sources: &checkout.sources,
+        found_paths: &checkout.found_paths,
         unused_data_paths: &checkout.unused_data_paths,
         unselected: specs(&request.unselected_services).collect(),
     };

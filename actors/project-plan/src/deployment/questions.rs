@@ -2,12 +2,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use protocol::{
     local_volume::{is_name, is_system_path},
-    swarm::{ListLocalVolumesResponse, PrepareRequest, ProjectCheckout, ProjectRecord},
+    swarm::{
+        ListLocalVolumesResponse, MountSource, PrepareRequest, ProjectCheckout, ProjectRecord,
+    },
     wire::{ServiceSpec, service_spec::Mode},
 };
 
@@ -37,6 +39,7 @@ impl NodeQuestions {
             if !runs_on_client_node {
                 questions.paths.extend(read_paths_of_node(spec, checkout));
             }
+            questions.paths.extend(earlier_paths_of_empty_sources(spec, checkout, record));
             questions.volumes.extend(folder_volumes(spec));
 
             for path in written_paths_of_checkout(spec, checkout) {
@@ -93,6 +96,30 @@ fn read_paths_of_node(spec: &ServiceSpec, checkout: &ProjectCheckout) -> Vec<Str
 
         if !is_of_project && !is_system_path(&mount.source) {
             paths.push(mount.source.clone());
+        }
+    }
+    paths
+}
+
+/// Returns the paths in the recorded project folder for the read-only sources of a service that have no files in this one.
+fn earlier_paths_of_empty_sources(
+    spec: &ServiceSpec,
+    checkout: &ProjectCheckout,
+    record: &ProjectRecord,
+) -> Vec<String> {
+    let is_recorded_folder = !checkout.node_id.is_empty() && checkout.folder == record.folder;
+    if record.folder.is_empty() || is_recorded_folder {
+        return Vec::new();
+    }
+
+    let mut paths = Vec::new();
+    for mount in spec.bind_mounts().filter(|mount| mount.readonly) {
+        let lacks_files = checkout.sources.get(&mount.source).is_some_and(MountSource::lacks_files);
+
+        if lacks_files && let Ok(inner) = Path::new(&mount.source).strip_prefix(&checkout.folder) {
+            // Collecting the components drops a trailing slash.
+            let path = PathBuf::from_iter(&Path::new(&record.folder).join(inner));
+            paths.push(path.display().to_string());
         }
     }
     paths

@@ -276,7 +276,7 @@ impl MountPlanner<'_> {
     }
 
     /// Whether nothing keeps a service from a node.
-    fn can_run_on(&self, spec: &ServiceSpec, node_id: &str) -> bool {
+    pub(super) fn can_run_on(&self, spec: &ServiceSpec, node_id: &str) -> bool {
         let has_other_home =
             self.recorded_home(spec).is_ok_and(|home| home.is_some_and(|home| home != node_id));
         let has_volumes_elsewhere = self.has_volumes_apart_from(spec, node_id);
@@ -333,7 +333,7 @@ impl MountPlanner<'_> {
     }
 }
 
-fn place_at(node_id: &str, path: &Path) -> MountPlace {
+pub(super) fn place_at(node_id: &str, path: &Path) -> MountPlace {
     // Collecting the components drops a trailing slash.
     let path = PathBuf::from_iter(path).display().to_string();
     MountPlace { node_id: node_id.to_owned(), path, ..Default::default() }

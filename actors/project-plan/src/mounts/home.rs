@@ -84,6 +84,9 @@ impl MountPlanner<'_> {
         if is_spread(spec) {
             return Ok(None);
         }
+        if let Some(node_id) = self.node_of_kept_files(spec) {
+            return Ok(Some(node_id));
+        }
         if self.joins_engine_network(spec) {
             return self.home_for_engine_networks(spec).map(Some);
         }

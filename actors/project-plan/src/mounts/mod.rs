@@ -11,6 +11,8 @@ mod engine_networks;
 mod found_places;
 mod home;
 mod incomplete_move;
+mod kept_files;
+mod links;
 pub mod moves;
 mod nested;
 mod node_needs;
@@ -29,8 +31,8 @@ use std::{
 use protocol::{
     finding::Finding,
     swarm::{
-        DirectMounts, FileUpload, FolderUpload, MountSource, NodeAnswers, PreparationRefusal,
-        ProjectRecord,
+        DirectMounts, FileUpload, FolderUpload, FoundPath, MountSource, NodeAnswers,
+        PreparationRefusal, ProjectRecord,
     },
     wire::{Mount, Node, ServiceSpec},
 };
@@ -50,6 +52,8 @@ pub struct ProjectFolder<'p> {
     pub path: &'p Path,
     /// What the files say about the source of each bind mount, and what this machine has there, by its absolute path.
     pub sources: &'p BTreeMap<String, MountSource>,
+    /// What this machine has at the paths that earlier deployments have mounted from it.
+    pub found_paths: &'p BTreeMap<String, FoundPath>,
     /// The sources without files to which services of inactive profiles write.
     pub unused_data_paths: &'p [String],
     /// The services of the files that this deployment leaves out. They share sources and ports with the others.
@@ -100,6 +104,7 @@ pub fn plan(
         expected_nodes: BTreeMap::new(),
         parts: BTreeSet::new(),
         sent_without_place: Vec::new(),
+        keeps_earlier_path: false,
         sources: Sources::new(project, &all, &cluster.deployed),
         shares_loopback: home::shares_loopback(&all),
         network_groups: together::network_groups(&all),
@@ -118,6 +123,11 @@ pub fn plan(
         planner.add_service(spec).map_err(|reason| PreparationRefusal { service, reason })?;
 
         planner.find_unplaced_host_gateway(spec);
+    }
+
+    // After a removal, only the recorded folder tells where the kept files are.
+    if planner.keeps_earlier_path {
+        planner.plan.record.folder.clone_from(&cluster.record.folder);
     }
 
     // All places are decided. The remaining steps only add findings.
@@ -148,6 +158,8 @@ struct MountPlanner<'p> {
     parts: BTreeSet<String>,
     /// A mount of each source that gets sent because no place of its data was found.
     sent_without_place: Vec<Mount>,
+    /// Whether a service goes on reading a path of another checkout, because this one lacks its files.
+    keeps_earlier_path: bool,
     /// Whether a service on the network of its node may use a port of another service on loopback.
     shares_loopback: bool,
     /// The services that share a network, with the specs that they have in the files.

@@ -16,6 +16,7 @@ use protocol::{
 
 use super::{
     incomplete_move::{IncompleteMove, MovedPath},
+    links::{follow_links, record_links},
     sources::{starts_writer, writes_to},
 };
 use crate::moved_paths::follow_moves;
@@ -74,11 +75,17 @@ impl FolderHistory {
 }
 
 impl PathChanges {
-    /// Updates the recorded paths on the node of a checkout if their project folder has moved. Returns those moves, and the
-    /// paths that the client has found empty, missing or replaced.
+    /// Updates the recorded paths on the node of a checkout if their project folder has moved, or its links have changed.
+    /// Returns those moves, and the paths that the client has found empty, missing or replaced.
     pub fn follow_project_folder(record: &mut ProjectRecord, checkout: &ProjectCheckout) -> Self {
         let origin = &checkout.origin.clone().unwrap_or_default();
         let mut changes = Self::default();
+
+        // A changed link counts as a move, so that rollbacks follow it too.
+        for link in follow_links(record, checkout) {
+            changes.findings.push(link.finding());
+            changes.moved_folders.insert(link.earlier, link.present);
+        }
 
         for (key, place) in local_places(record, checkout) {
             let history = FolderHistory::of(key, place, origin);
@@ -314,8 +321,10 @@ pub fn record_checked_places(
     }
 }
 
-/// Records in the places inside a project folder what identifies that folder.
+/// Records in the places inside a project folder what identifies that folder, and likewise in those to which it links.
 pub fn record_folder(record: &mut ProjectRecord, checkout: &ProjectCheckout) {
+    record_links(record, checkout);
+
     let Some(origin) = &checkout.origin else { return };
 
     for (key, place) in local_places(record, checkout) {
@@ -326,7 +335,7 @@ pub fn record_folder(record: &mut ProjectRecord, checkout: &ProjectCheckout) {
 }
 
 /// Returns the places on the node of a checkout. A checkout on any other machine has none.
-fn local_places<'r>(
+pub(super) fn local_places<'r>(
     record: &'r mut ProjectRecord,
     checkout: &ProjectCheckout,
 ) -> Vec<(&'r String, &'r mut MountPlace)> {

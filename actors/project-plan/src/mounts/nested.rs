@@ -20,6 +20,11 @@ impl MountPlanner<'_> {
             |mount: &&Mount| !self.sources.is_of_node(mount) && !self.sources.is_writable(mount);
 
         for outer in Vec::from_iter(spec.bind_mounts().filter(is_only_read).cloned()) {
+            // The folder of another checkout is kept only if it has the live data itself.
+            if self.kept_files(&outer, spec).is_some() {
+                continue;
+            }
+
             // If the user has mounted something else between the two folders, that is meant to hide the data.
             let is_directly_inside = |inner: &Mount| {
                 spec.task.as_ref().and_then(|task| task.mount_around(&inner.target)) == Some(&outer)
@@ -79,7 +84,7 @@ impl MountPlanner<'_> {
     }
 
     /// Returns a read-only mount for each outermost written folder inside the source of a mount.
-    fn data_inside(&self, outer: &Mount) -> Vec<Mount> {
+    pub(super) fn data_inside(&self, outer: &Mount) -> Vec<Mount> {
         let mut nested = Vec::<Mount>::new();
 
         for source in self.sources.keys.keys() {

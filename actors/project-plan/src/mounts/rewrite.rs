@@ -7,14 +7,14 @@ use protocol::{
     finding::FindingCode,
     project_path::volume_of,
     swarm::{
-        DirectMounts, FileUpload, FolderUpload, MountPlace, PlacedMount, ProjectPath,
+        DirectMounts, FileUpload, FolderUpload, KeptSecret, MountPlace, PlacedMount, ProjectPath,
         ServicePlaces,
         mount_source::{Declaration, Kind},
     },
     wire::{ContainerSpec, Mount, ServiceSpec, mount::Type},
 };
 
-use super::{MountPlanner, RESET_ADVICE};
+use super::{MountPlanner, RESET_ADVICE, kept_files::KeptFiles};
 use crate::facts::volume_mount::VolumePlace;
 
 /// How much of the name of a sent file's secret may precede its checksum. Later versions add a number.
@@ -25,7 +25,8 @@ enum Replacement {
     /// A path of a node.
     Path(MountPlace),
     Volume(MountPlace),
-    Secret,
+    /// A secret, which is sent unless the deployed one is kept.
+    Secret(Option<KeptSecret>),
 }
 
 /// Returns the name of the secret that stands for a key.
@@ -187,7 +188,7 @@ impl MountPlanner<'_> {
         match replacement {
             Replacement::Path(place) => self.mount_path(mount, place.path, spec, home),
             Replacement::Volume(place) => self.mount_volume(mount, &place, spec)?,
-            Replacement::Secret => self.send_file(mount, spec.name()),
+            Replacement::Secret(kept) => self.send_file(mount, spec.name(), kept),
         }
         Ok(())
     }
@@ -228,13 +229,20 @@ impl MountPlanner<'_> {
 
     /// Decides what a bind mount without a recorded place becomes.
     fn first_replacement(
-        &self,
+        &mut self,
         mount: &Mount,
         spec: &ServiceSpec,
         home: Option<&str>,
     ) -> Result<Replacement, String> {
         if let Some(part_of) = self.outer_volume(mount, spec, home) {
             return Ok(Replacement::Volume(MountPlace { part_of, ..Default::default() }));
+        }
+
+        match self.kept_files(mount, spec) {
+            Some(KeptFiles::Path(place)) => return self.keep_path(mount, place, home),
+            Some(KeptFiles::Volume(place)) => return Ok(Replacement::Volume(place)),
+            Some(KeptFiles::Secret(secret)) => return Ok(Replacement::Secret(Some(secret))),
+            None => {}
         }
 
         let key = self.sources.key(mount);
@@ -264,8 +272,29 @@ impl MountPlanner<'_> {
             Kind::File | Kind::LargeFile if is_data_file => {
                 Ok(Replacement::Volume(MountPlace { is_file: true, ..Default::default() }))
             }
-            Kind::Folder | Kind::File | Kind::LargeFile => Ok(Replacement::Secret),
+            Kind::Folder | Kind::File | Kind::LargeFile => Ok(Replacement::Secret(None)),
         }
+    }
+
+    /// Lets a service go on reading the path of another checkout. Fails if the service leaves the node of that path.
+    fn keep_path(
+        &mut self,
+        mount: &Mount,
+        place: MountPlace,
+        home: Option<&str>,
+    ) -> Result<Replacement, String> {
+        if home != Some(place.node_id.as_str()) {
+            return Err(format!(
+                "{} has no files here, and the service would leave those in {} on {}: copy them \
+                 into this project folder",
+                self.sources.key(mount),
+                place.path,
+                self.node_name(&place.node_id)
+            ));
+        }
+
+        self.keeps_earlier_path = true;
+        Ok(Replacement::Path(place))
     }
 
     fn has_writer(&self, mount: &Mount, place: &MountPlace) -> bool {
@@ -291,7 +320,8 @@ impl MountPlanner<'_> {
 
         let exists_here =
             self.is_local(home) && self.project.sources[&mount.source].kind() != Kind::Absent;
-        if !exists_here || self.is_source_of(mount, &present) {
+        let would_lose_files = self.lacks_files(mount) && !self.is_found_empty(&present);
+        if !exists_here || would_lose_files || self.is_source_of(mount, &present) {
             return MountPlace { path: present, ..recorded };
         }
 
@@ -420,12 +450,16 @@ impl MountPlanner<'_> {
     }
 
     /// Plans the secret that stands for a file or a read-only folder.
-    fn send_file(&mut self, mount: Mount, service: &str) {
+    fn send_file(&mut self, mount: Mount, service: &str, kept: Option<KeptSecret>) {
         let key = self.sources.key(&mount);
         let secret = secret_of(self.project.stack, key);
 
         let statement = format!("{key} is sent to the cluster as secret {secret}");
-        if mount.readonly {
+        if kept.is_some() {
+            let statement = format!("{key} has no files here, so it keeps what was last sent");
+            let finding = FindingCode::FolderUnsent.of_service(service, statement);
+            self.findings.push(finding.with_remedy("to replace that, put any file there"));
+        } else if mount.readonly {
             self.findings.push(FindingCode::SentFile.of_service(service, statement));
         } else {
             let statement = format!("{statement}, which is read-only");
@@ -439,6 +473,7 @@ impl MountPlanner<'_> {
             source: mount.source,
             secret,
             target: mount.target,
+            kept,
         });
     }
 }

@@ -8,8 +8,9 @@ use std::{
 
 use compose::{Stack, is_empty_folder};
 use protocol::{
+    local_volume::is_system_path,
     swarm::{DataFacts, FoundPath, MountPlace, ProjectData, ProjectOrigin},
-    wire::Task,
+    wire::{Service, Task},
 };
 use swarm_client::{Client, Error, object::task::is_running};
 
@@ -23,6 +24,8 @@ pub(super) struct LocalData {
     pub(super) node_id: Option<String>,
     /// The recorded places on that node, by their keys.
     places: BTreeMap<String, MountPlace>,
+    /// The paths that deployed services read on that node.
+    read_paths: Vec<String>,
 }
 
 impl LocalData {
@@ -36,13 +39,28 @@ impl LocalData {
         let mut places = recorded.clone();
         places.retain(|_, place| Some(&place.node_id) == node_id.as_ref());
 
-        Self { origin: origin::of_folder(folder), node_id, places }
+        Self { origin: origin::of_folder(folder), node_id, places, read_paths: Vec::new() }
     }
 
-    /// Looks at each recorded path, and at the path that it has if its project folder has moved here.
+    /// Adds the paths that these services read on this machine. They may have the files that this checkout lacks.
+    pub(super) fn with_read_paths(mut self, running: &[Service]) -> Self {
+        let Some(node_id) = &self.node_id else { return self };
+
+        let specs = running.iter().filter_map(|service| service.spec.as_ref());
+        for spec in specs.filter(|spec| spec.requires_node(node_id)) {
+            let read = spec.bind_mounts().filter(|mount| mount.readonly);
+            self.read_paths.extend(read.map(|mount| mount.source.clone()));
+        }
+        self
+    }
+
+    /// Looks at each mounted path, and at the path that a recorded one has if its project folder has moved here.
     pub(super) fn found_paths(&self) -> BTreeMap<String, FoundPath> {
         let mut found = BTreeMap::new();
 
+        for path in self.read_paths.iter().filter(|path| !is_system_path(path)) {
+            found.insert(path.clone(), look_at(Path::new(path)));
+        }
         for (key, place) in &self.places {
             found.insert(place.path.clone(), look_at(Path::new(&place.path)));
 
@@ -68,7 +86,7 @@ impl LocalData {
             // The folder that the project uses is no copy, even if it has moved.
             let identity = &self.origin.folder_identity;
             let is_used_folder = !identity.is_empty() && place.folder_identity == *identity;
-            if is_used_folder {
+            if is_used_folder || place.is_linked_from(identity) {
                 continue;
             }
 

@@ -114,7 +114,7 @@ impl FactSources<'_> {
         let name = service::name(deployed);
         let local_sources = self.local_sources(name);
         let replaced_folders = if local_sources.is_some() {
-            ReplacedFolders::of(deployed, tasks)
+            ReplacedFolders::of(deployed, wanted, tasks)
         } else {
             ReplacedFolders::default()
         };

@@ -3,6 +3,7 @@
 mod anonymous_volumes;
 mod builds;
 mod certificates;
+mod changed_links;
 mod copied_folder;
 mod data_facts;
 pub(super) mod differences;
@@ -35,6 +36,7 @@ use swarm_client::{Client, Error, object::service::name};
 pub(super) use self::{
     builds::ProjectImages,
     certificates::check_served,
+    changed_links::check_links,
     failures::examine_failures,
     image_volumes::ImageVolumes,
     origin::{file_key, is_last_checkout},
@@ -101,7 +103,7 @@ pub(super) async fn prepare(
     let tasks = objects::tasks(client, running).await?;
     let deployed = Deployed { services: running, tasks: &tasks };
 
-    let local = LocalData::new(client, &folder, &stored.places, options);
+    let local = LocalData::new(client, &folder, &stored.places, options).with_read_paths(running);
     if !options.mounts.reset_mounts {
         local.check_not_copied(&tasks)?;
     }

@@ -9,7 +9,7 @@ use compose::{Declared, NAMESPACE_LABEL, Stack, StackService};
 use protocol::{
     container_option::{Instruction, volume_name},
     finding::{Finding, FindingCode},
-    swarm::{FileUpload, Preparation},
+    swarm::{FileUpload, KeptSecret, Preparation},
     wire::{Annotations, FileTarget, SecretReference, SecretSpec, secret_reference::Target},
 };
 use swarm_client::Error;
@@ -25,14 +25,20 @@ pub(super) fn add_secrets(
     let mut secrets = BTreeMap::new();
     for sent in &plan.files {
         let covered = covered_folders(stack, plan, sent);
-        let name = secret_name(sent, &covered);
+        let name = match &sent.kept {
+            Some(kept) => kept.name.clone(),
+            None => secret_name(sent, &covered),
+        };
 
         let service = stack.services.iter_mut().find(|service| service.spec.name() == sent.service);
         let StackService { spec, place, .. } =
             service.expect("the plan names only services of the stack");
 
-        let packed = pack::secret(Path::new(&sent.source), &covered)
-            .map_err(|error| place.diagnostic(error))?;
+        let packed = match &sent.kept {
+            Some(kept) => without_data(kept),
+            None => pack::secret(Path::new(&sent.source), &covered)
+                .map_err(|error| place.diagnostic(error))?,
+        };
         let SecretFile { data, is_packed, file, private_path } = packed;
 
         let container = spec.container_mut().expect("every service of a stack has one");
@@ -57,12 +63,25 @@ pub(super) fn add_secrets(
             ..Default::default()
         });
 
-        let value = secret_spec(&stack.name, &name, data);
-        secrets.insert(name, Declared { place: place.clone(), value });
+        if sent.kept.is_some() {
+            // The deployment only looks up an external secret, and writes no version of it.
+            stack.secrets.external.push(Declared { place: place.clone(), value: name });
+        } else {
+            let value = secret_spec(&stack.name, &name, data);
+            secrets.insert(name, Declared { place: place.clone(), value });
+        }
     }
 
     stack.secrets.own.extend(secrets.into_values());
     Ok(())
+}
+
+/// Describes a secret that stays as it is deployed.
+fn without_data(kept: &KeptSecret) -> SecretFile {
+    let KeptSecret { uid, gid, mode, is_packed, .. } = kept.clone();
+    let file = FileTarget { name: String::new(), uid, gid, mode };
+
+    SecretFile { data: Vec::new(), is_packed, file, private_path: None }
 }
 
 /// Returns the written folders inside a sent one over which its service mounts their live data.

@@ -8,11 +8,12 @@ use std::{
     time::SystemTime,
 };
 
+use compose::is_empty_folder;
 use protocol::{
     finding::{Finding, FindingCode},
     local_volume::is_system_path,
     remedy,
-    wire::{Mount, Service, Task},
+    wire::{Mount, Service, ServiceSpec, Task},
 };
 use swarm_client::object::task::{is_running, is_wanted};
 
@@ -56,29 +57,36 @@ fn replaced_mounts<'s>(service: &'s Service, tasks: &[Task]) -> Vec<&'s Mount> {
 /// The bind mounts of a service whose running tasks still have a folder that was replaced or removed.
 #[derive(Default)]
 pub(super) struct ReplacedFolders<'s> {
-    read_only: Vec<&'s Mount>,
-    writable: Vec<&'s Mount>,
+    /// The read-only mounts whose new folders have files.
+    renewed: Vec<&'s Mount>,
+    /// The mounts whose old folders may have files that the new ones lack.
+    at_risk: Vec<&'s Mount>,
 }
 
 impl<'s> ReplacedFolders<'s> {
-    pub(super) fn of(service: &'s Service, tasks: &[Task]) -> Self {
-        let (read_only, writable) =
-            replaced_mounts(service, tasks).into_iter().partition(|mount| mount.readonly);
-        Self { read_only, writable }
+    /// Finds them among the paths that the `wanted` spec still mounts. The leader judges the others, such as those of a
+    /// project folder that has moved.
+    pub(super) fn of(service: &'s Service, wanted: &ServiceSpec, tasks: &[Task]) -> Self {
+        let mut replaced = replaced_mounts(service, tasks);
+        replaced.retain(|old| wanted.bind_mounts().any(|new| new.source == old.source));
+
+        let (renewed, at_risk) =
+            replaced.into_iter().partition(|mount| mount.readonly && has_files(&mount.source));
+        Self { renewed, at_risk }
     }
 
-    /// Whether the service should get new tasks, which mount the new folders. It keeps its tasks if a writable folder
-    /// was replaced, because the old folder may have its data.
+    /// Whether the service should get new tasks, which mount the new folders. It keeps its tasks if an old folder
+    /// may have the only copy of any files.
     pub(super) fn needs_new_tasks(&self) -> bool {
         // Initialisation scripts run only at the first start, so they are no reason for new tasks.
-        self.writable.is_empty()
-            && self.read_only.iter().any(|mount| !mount.target.starts_with(INIT_SCRIPTS))
+        self.at_risk.is_empty()
+            && self.renewed.iter().any(|mount| !mount.target.starts_with(INIT_SCRIPTS))
     }
 
-    /// Returns a warning for each writable folder. `name` is that of the service.
+    /// Returns a warning for each folder whose files are at risk. `name` is that of the service.
     pub(super) fn warnings(&self, name: &str) -> Vec<Finding> {
         let mut findings = Vec::new();
-        for mount in &self.writable {
+        for mount in &self.at_risk {
             let statement = format!(
                 "{} was replaced or removed, and its running tasks still have the old folder. Every \
                  new task mounts the new folder, even a task of this deployment",
@@ -98,6 +106,11 @@ impl<'s> ReplacedFolders<'s> {
 fn is_replaced(mount: &Mount, task_start: SystemTime) -> bool {
     match fs::metadata(&mount.source) {
         Ok(found) => found.is_dir() && found.created().is_ok_and(|created| created > task_start),
-        Err(error) => error.kind() == io::ErrorKind::NotFound && !mount.readonly,
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
     }
+}
+
+fn has_files(source: &str) -> bool {
+    let path = Path::new(source);
+    path.exists() && !is_empty_folder(path)
 }

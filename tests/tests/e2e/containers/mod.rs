@@ -32,6 +32,7 @@ mod project_restarts;
 mod project_rollbacks;
 mod project_routes;
 mod project_runs;
+mod project_sources;
 mod project_start_places;
 mod project_starts;
 mod project_stops;

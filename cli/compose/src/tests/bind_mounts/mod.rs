@@ -3,6 +3,7 @@
 mod bound_volumes;
 mod engine_networks;
 mod facts;
+mod kept_files;
 mod nodes;
 mod traefik;
 
@@ -77,6 +78,8 @@ struct Cluster {
     volume_holders: BTreeMap<String, BTreeSet<String>>,
     bound_nodes: BTreeMap<String, BTreeSet<String>>,
     down_node: Option<&'static str>,
+    /// Whether no service is deployed, as after `down`.
+    is_removed: bool,
 }
 
 /// The result of a plan.
@@ -149,8 +152,9 @@ impl Cluster {
             down.status.get_or_insert_default().set_state(State::Down);
         }
 
+        let service = Service { spec: Some(spec), ..Default::default() };
         DeployedProject {
-            services: vec![Service { spec: Some(spec), ..Default::default() }],
+            services: if self.is_removed { Vec::new() } else { vec![service] },
             tasks: vec![task],
             nodes,
             bound_nodes: self.bound_nodes.clone(),
@@ -270,19 +274,6 @@ fn service_with_volumes_on_another_node_gets_its_files_sent() {
     let mut cluster = Cluster::with_earlier_mount(Type::Volume);
 
     assert_eq!(cluster.deploy("volumes: [/data, ./dir:/a:ro]", N1), "VOLUME SECRET");
-}
-
-#[test]
-fn folder_follows_a_new_checkout_once_it_is_read_only() {
-    let mut cluster = Cluster::default();
-    let writable = checkout("volumes: [./dir:/a]");
-    let read_only = checkout("volumes: [./dir:/a:ro]");
-    let first_source = cluster.mounted_source(writable.path());
-
-    assert_eq!(Path::new(&cluster.mounted_source(read_only.path())), read_only.path().join("dir"));
-
-    let writable_again = checkout("volumes: [./dir:/a]");
-    assert_eq!(cluster.mounted_source(writable_again.path()), first_source);
 }
 
 #[test]

@@ -18,6 +18,7 @@ use crate::{
         commands::{SelectedServices, request, stop_timeout::StopTimeout, target::DeployedProject},
         files::ProjectFiles,
         objects::spec_of,
+        project::check_links,
     },
     value,
 };
@@ -96,7 +97,7 @@ pub(crate) async fn restart(
     command_runner::run(&mut project.client, &request, &CommandProgress::default()).await.map(drop)
 }
 
-/// Like `chosen_services`, but fails unless the named services are deployed.
+/// Like `chosen_services`, but fails unless the named services are deployed, and would start on the data that their paths lead to.
 async fn startable_services(
     project: &mut DeployedProject,
     files: &ProjectFiles,
@@ -112,5 +113,7 @@ async fn startable_services(
         }
     }
 
-    chosen_services(project, files, keys).await
+    let services = chosen_services(project, files, keys).await?;
+    check_links(&mut project.client, &project.name, &services).await?;
+    Ok(services)
 }

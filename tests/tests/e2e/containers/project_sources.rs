@@ -1,0 +1,131 @@
+//! The sources of bind mounts change on the disk: they are missing in a clone, linked elsewhere, or replaced by a copy.
+
+use std::{fs, os::unix::fs::symlink};
+
+use super::project_machine::Machine;
+use crate::volume_data::assert_has;
+
+/// Gives a folder a compose file in which `web` has these mounts.
+fn write_checkout(machine: &Machine, folder: &str, mounts: &str) {
+    machine.write_services(&format!("web: {{<<: *quick, volumes: [{mounts}]}}"));
+    machine.write(&format!("{folder}/compose.yml"), "");
+    machine.rename("compose.yml", &format!("{folder}/compose.yml"));
+}
+
+/// Puts a copy in the place of a file.
+fn replace_by_copy(machine: &Machine, name: &str) {
+    let folder = machine.folder.path();
+
+    fs::copy(folder.join(name), folder.join("copy")).expect("it can be copied");
+    machine.rename("copy", name);
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn clone_without_an_ignored_folder_keeps_the_files_on_the_node() {
+    let machine = Machine::start();
+    for folder in ["shop", "ci"] {
+        write_checkout(&machine, folder, "./media:/media:ro");
+    }
+    machine.write("shop/media/photo", "cat");
+    machine.run("-f shop/compose.yml up");
+
+    machine.run("-f ci/compose.yml up --send-files");
+    assert_eq!(machine.shell("web", "cat /media/photo"), "cat");
+
+    machine.run("-f ci/compose.yml down");
+    machine.run("-f ci/compose.yml up --send-files");
+    assert_eq!(machine.shell("web", "cat /media/photo"), "cat");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn clone_without_an_ignored_folder_keeps_the_files_that_were_sent() {
+    let machine = Machine::start();
+    for folder in ["laptop", "ci"] {
+        write_checkout(&machine, folder, "./media:/media:ro");
+    }
+    machine.write("laptop/media/photo", "cat");
+    machine.run("-f laptop/compose.yml up --send-files");
+
+    assert_has(&machine.run("-f ci/compose.yml up --send-files"), "Keeping service shop_web");
+
+    assert_eq!(machine.shell("web", "cat /media/photo"), "cat");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn up_follows_a_link_that_is_pointed_at_a_restored_folder() {
+    let machine = Machine::start();
+    write_checkout(&machine, "shop", "./data:/data");
+    machine.write("live/table", "damaged");
+    machine.write("restored/table", "rows");
+    let link = machine.folder.path().join("shop/data");
+    symlink("../live", &link).expect("a link");
+    machine.run("-f shop/compose.yml up");
+
+    fs::remove_file(&link).expect("it exists");
+    symlink("../restored", &link).expect("a link");
+
+    let refusal = machine.try_run("-f shop/compose.yml restart").expect_err("it cannot follow");
+    assert_has(&refusal, "./data now leads to");
+    machine.run("-f shop/compose.yml up");
+    assert_eq!(machine.shell("web", "cat /data/table"), "rows");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn up_in_a_renamed_project_folder_reports_no_loss() {
+    let machine = Machine::start();
+    write_checkout(&machine, "old", "./data:/data");
+    machine.write("old/data/table", "rows");
+    machine.run("-f old/compose.yml up");
+
+    machine.rename("old", "new");
+    let output = machine.run("-f new/compose.yml up");
+
+    assert!(!output.contains("replaced or removed"), "{output}");
+    assert!(!output.contains("no longer has"), "{output}");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn backup_neither_saves_nor_stops_a_container_on_a_replaced_file() {
+    let machine = Machine::start();
+    machine.write("pass", "secret");
+    machine.write("db", "tables");
+    machine.write_services(
+        "web: {<<: *quick, x-swarm: {backup: stop}, volumes: [./db:/app/db, data:/data]}",
+    );
+    machine.run("up");
+
+    replace_by_copy(&machine, "db");
+    machine.shell("web", "printf ,rows >>/app/db");
+
+    let backup = "cluster backup --volumes --stop --require-complete --passphrase-file pass saved";
+    for command in [backup, "volume export shop_data --stop --output data.tar"] {
+        let refusal = machine.try_run(command).expect_err("only the container has the rows");
+        assert_has(&refusal, "was replaced since its tasks started");
+    }
+    assert_eq!(machine.shell("web", "cat /app/db"), "tables,rows");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn file_that_is_copied_away_and_back_keeps_its_journal() {
+    let machine = Machine::start();
+    machine.write("db", "tables");
+    machine.write_services("web: {<<: *quick, volumes: [./db:/app/db]}");
+    machine.run("up");
+    machine.shell("web", "printf rows >/app/db-wal; printf ,own >/own");
+
+    machine.run("stop");
+    replace_by_copy(&machine, "db");
+    machine.run("start");
+    assert_eq!(machine.shell("web", "cat /app/db-wal /own"), "rows,own");
+
+    machine.run("down");
+    replace_by_copy(&machine, "db");
+    machine.run("up");
+    assert_eq!(machine.shell("web", "cat /app/db-wal"), "rows");
+}
