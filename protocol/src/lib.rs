@@ -46,6 +46,7 @@ pub mod remedy;
 pub mod restart_policy;
 pub mod restarts;
 pub mod restore;
+pub mod restore_plan;
 pub mod rpc;
 pub mod scrambling;
 mod sent_file;

@@ -7,8 +7,8 @@ use prost::Message;
 use crate::swarm::{
     CopyRecord, HostCertificate, HttpIssuer, MountedFiles, NotificationLedger,
     NotificationSettings, ProjectCommand, ProjectData, ProjectRecord, ServiceImages, Stack,
-    StackPart, StackPlaces, StackRestrictions, StoredImage, VolumeBinding, VolumeMove,
-    VolumeRecord,
+    StackPart, StackPlaces, StackRestrictions, StoredImage, UnfinishedRestore, VolumeBinding,
+    VolumeMove, VolumeRecord,
 };
 
 /// The beginning of the kinds, names and IDs of the resources that hold typed state.
@@ -86,6 +86,11 @@ impl State for StackRestrictions {
 
 impl State for StoredImage {
     const KIND: &'static str = "swarm.state.image";
+}
+
+impl State for UnfinishedRestore {
+    // The kind begins with that of `VolumeRecord`, so that a change wakes the same control loops.
+    const KIND: &'static str = "swarm.state.volume-restore";
 }
 
 impl State for VolumeMove {

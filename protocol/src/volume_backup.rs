@@ -34,10 +34,9 @@ impl SavedVolume {
 }
 
 impl VolumeCatalog {
-    /// Returns the names under which the backup has paths of projects.
-    pub fn path_names(&self) -> Vec<String> {
-        let volumes = self.groups.iter().flat_map(|group| &group.volumes);
-        volumes.filter_map(SavedVolume::project_path).map(ProjectPath::name).collect()
+    /// Returns the volumes of all groups.
+    pub fn volumes(&self) -> impl Iterator<Item = &SavedVolume> {
+        self.groups.iter().flat_map(|group| &group.volumes)
     }
 
     /// Returns how many archives the backup has.
