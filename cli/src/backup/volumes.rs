@@ -102,7 +102,8 @@ pub(super) async fn save(
         text::findings::print_all(&FindingCode::VolumeTransfer.for_each_of(&plan.stop_warnings));
     }
 
-    let mut catalog = VolumeCatalog { omissions: plan.omissions, ..Default::default() };
+    let mut catalog =
+        VolumeCatalog { omissions: plan.omissions, uses: plan.uses, ..Default::default() };
     for group in plan.groups {
         let subject = format!("{} on {}", group.label(), group.node_name);
         text::report_line(format!("saving {subject}"));

@@ -1,9 +1,9 @@
 //! Fills a volume from the archive that a client sends. An import ends with its call.
 
-use std::slice;
+use std::{future::ready, slice};
 
 use actors_placement::bindings::{
-    MAIN, VolumeUser, binding, copies, of_volume, remedies::node_argument,
+    MAIN, VolumeUser, binding, copies, of_volume, project_paths, remedies::node_argument,
 };
 use actors_sessions::{exec::HoldLease, node_calls::ReceiveVolume};
 use actors_state::store::View;
@@ -27,7 +27,7 @@ use super::{
         backup::restore::check_no_newer_copy,
         group::VolumeGroup,
         refused,
-        transfer::{accept_import, aside_name},
+        transfer::{accept_import, aside_name, check_import},
     },
 };
 use crate::control::Error;
@@ -35,6 +35,15 @@ use crate::control::Error;
 impl VolumeCalls {
     /// Fills a new or empty volume, or with `replace` any volume. Returns the message for the operator.
     pub async fn import(
+        self,
+        request: ImportVolumeRequest,
+        parts: BoxStream<'static, ArchivePart>,
+    ) -> Result<String, Error> {
+        check_import(&self.store.view(), &request.name, &request.node_id)?;
+        self.fill(request, parts).await
+    }
+
+    async fn fill(
         mut self,
         request: ImportVolumeRequest,
         parts: BoxStream<'static, ArchivePart>,
@@ -65,7 +74,7 @@ impl VolumeCalls {
             if stops_tasks {
                 self.stop_tasks(&group, &lease).await?;
             }
-            self.receive_from_client(receive, &mut archive, &lease).await
+            self.receive_from_client(receive, &mut archive, &lease, ready(Ok(()))).await
         };
         let earlier_files = self.while_leased(&lease, work).await?;
 
@@ -83,22 +92,23 @@ impl VolumeCalls {
     /// Sets the files of a copy aside. Returns the message for the operator, which names the volume that has them now.
     pub(crate) async fn empty(self, copy: LocalVolume) -> Result<String, Error> {
         let (request, parts) = emptying_import(copy);
-        let message = self.import(request, stream::iter(parts).boxed()).await?;
+        let message = self.fill(request, stream::iter(parts).boxed()).await?;
         Ok(message.replacen("imported", "emptied", 1))
     }
 
     /// Has a node fill a volume from the next archive of a client. If the volume had files, says where they are now.
+    /// The node replaces nothing until `before_end` has succeeded.
     pub(super) async fn receive_from_client(
         &self,
         request: ReceiveVolume,
         archives: &mut BoxStream<'static, ArchivePart>,
         lease: &HoldLease,
+        before_end: impl Future<Output = Result<(), Error>>,
     ) -> Result<Option<String>, Error> {
         let name = request.volume.name.clone();
         let (sender, receiver) = mpsc::channel(1);
-        let (set_aside, ()) =
-            try_join(self.receive(request, receiver), pass_archive(archives, &sender, lease))
-                .await?;
+        let passing = pass_archive(archives, &sender, lease, before_end);
+        let (set_aside, ()) = try_join(self.receive(request, receiver), passing).await?;
 
         let Some(aside) = set_aside else { return Ok(None) };
         let place = if aside.path.is_empty() {
@@ -135,7 +145,9 @@ fn describe_import(view: &View, name: &str, node_id: &str) -> String {
     let node = view.node_name(node_id);
     let message = format!("imported {name} on {node}");
 
-    if binding(view, name, MAIN).is_none() || copies::is_bound(view, name, node_id) {
+    let has_other_copy = binding(view, name, MAIN).is_some()
+        || project_paths::written_with_name(view, name).is_some();
+    if !has_other_copy || copies::is_bound(view, name, node_id) {
         return message;
     }
 
@@ -148,12 +160,17 @@ async fn pass_archive(
     archive: &mut BoxStream<'static, ArchivePart>,
     node: &mpsc::Sender<ArchivePart>,
     lease: &HoldLease,
+    before_end: impl Future<Output = Result<(), Error>>,
 ) -> Result<(), Error> {
     while let Some(part) = archive.next().await {
         lease.renew();
 
-        let is_last = part.checksum.is_some();
-        if node.send(part).await.is_err() || is_last {
+        if part.checksum.is_some() {
+            before_end.await?;
+            node.send(part).await.ok();
+            return Ok(());
+        }
+        if node.send(part).await.is_err() {
             return Ok(());
         }
     }

@@ -24,6 +24,7 @@ use super::{
     project_paths, record,
     remedies::{self, node_argument},
     sharing::followed_copy,
+    unfinished_restores,
     user::{has_implied_sticky, is_docker_node},
     users_on,
 };
@@ -64,6 +65,9 @@ pub struct VolumeHome {
 /// Returns where the volumes of a task let it run. A task that must stay with its data requires the
 /// node with that data. Any other task, and a task without data so far, only gets preferences.
 pub fn claim(view: &View, task: &Task) -> Claim {
+    if let Some(reason) = unfinished_restores::describe_wait(view, task) {
+        return Claim::Wait(reason);
+    }
     if let Some(reason) = describe_held_path(view, task) {
         return Claim::Wait(reason);
     }

@@ -18,6 +18,7 @@ pub mod remedies;
 pub mod reports;
 mod sharing;
 mod unbound;
+pub mod unfinished_restores;
 mod user;
 
 use std::sync::Arc;

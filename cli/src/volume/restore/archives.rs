@@ -1,6 +1,13 @@
 //! Reads the archives of a backup. A first pass verifies the whole file, so that a damaged one changes nothing.
 
-use std::{fmt::Display, fs::File, io::Seek, path::Path, thread};
+use std::{
+    collections::BTreeSet,
+    fmt::Display,
+    fs::File,
+    io::Seek,
+    path::{Path, PathBuf},
+    thread,
+};
 
 use crate::text;
 use backup::Passphrase;
@@ -14,9 +21,13 @@ const QUEUED_PARTS_MAX: usize = 4;
 
 /// The second pass over a verified backup.
 pub(super) struct Archives {
+    path: PathBuf,
+    passphrase: Passphrase,
     parts: mpsc::Receiver<Result<Content, backup::Error>>,
     /// The ID of the last archive that has begun.
     current_id: String,
+    /// The IDs of all archives that have begun in this pass.
+    passed_ids: BTreeSet<String>,
 }
 
 impl Archives {
@@ -46,10 +57,15 @@ impl Archives {
         })?;
         file.rewind().map_err(|error| unreadable(&error))?;
 
+        Ok((catalog, Self::begin_pass(file, path.to_owned(), passphrase)))
+    }
+
+    fn begin_pass(file: File, path: PathBuf, passphrase: Passphrase) -> Self {
         // A plain thread, because tokio would wait at exit until the rest of the file is read.
         let (sender, parts) = mpsc::channel(QUEUED_PARTS_MAX);
+        let of_thread = passphrase.clone();
         thread::spawn(move || {
-            let outcome = backup::read_parts(file, &passphrase, drop, |part| {
+            let outcome = backup::read_parts(file, &of_thread, drop, |part| {
                 if let Some(content) = part.volume.and_then(|volume| volume.content) {
                     sender.blocking_send(Ok(content)).ok();
                 }
@@ -58,13 +74,21 @@ impl Archives {
                 sender.blocking_send(Err(error)).ok();
             }
         });
-        Ok((catalog, Self { parts, current_id: String::new() }))
+        Self { path, passphrase, parts, current_id: String::new(), passed_ids: BTreeSet::new() }
     }
 
-    /// Skips all that precedes the archive of a volume. Volumes must be read in the order of the catalog.
+    /// Skips all that precedes the archive of a volume. If a joined group has read beyond it, another pass begins.
     pub(super) async fn seek(&mut self, wanted: &SavedVolume) -> Result<(), Error> {
+        if self.current_id != wanted.archive_id && self.passed_ids.contains(&wanted.archive_id) {
+            let file = File::open(&self.path).map_err(|error| {
+                Error::Failed(format!("cannot read the backup: {}", reason(&error)))
+            })?;
+            *self = Self::begin_pass(file, self.path.clone(), self.passphrase.clone());
+        }
+
         while self.current_id != wanted.archive_id {
             if let Content::Start(volume) = self.next().await? {
+                self.passed_ids.insert(volume.archive_id.clone());
                 self.current_id = volume.archive_id;
             }
         }

@@ -10,8 +10,10 @@ use futures_util::{StreamExt, stream};
 use protocol::{
     finding::FindingCode,
     remedy,
+    restore_plan::{plan_restore, saved_name},
     swarm::{
-        BackupOmission, CopyFault, RestoreGroupRequest, SavedGroup, SavedVolume, VolumeCatalog,
+        BackupOmission, CopyFault, ListGroupsRequest, RestoreGroupRequest, SavedGroup, SavedVolume,
+        VolumeCatalog,
     },
 };
 use swarm_client::{Client, Error};
@@ -47,7 +49,7 @@ pub(crate) struct RestoreVolumes {
 type Successors = BTreeMap<String, String>;
 
 /// Restores each group that needs it. A group that fails does not keep the others from being restored.
-pub(super) async fn run(flags: RestoreVolumes, connection: &Connection) -> Result<(), Error> {
+pub(super) async fn run(mut flags: RestoreVolumes, connection: &Connection) -> Result<(), Error> {
     let passphrase = Passphrase::read(&flags.passphrase_file)
         .map_err(|error| Error::Failed(error.to_string()))?;
     let (catalog, mut archives) = Archives::open(&flags.file, passphrase)?;
@@ -58,18 +60,28 @@ pub(super) async fn run(flags: RestoreVolumes, connection: &Connection) -> Resul
         let message = format!("the backup lacks {}", omission.message);
         text::findings::print(&[FindingCode::BackupIncomplete.general(message)]);
     }
-    let groups = select(&catalog, &flags)?;
 
     let mut client = connection.open().await?;
+    let present = present_catalog(&client).await?;
+    for name in &mut flags.volumes {
+        *name = saved_name(name, &catalog, &present);
+    }
+    let plan = plan_restore(&catalog, &select(&catalog, &flags)?, &flags.volumes, &present);
+    text::findings::print_all(&FindingCode::VolumeTransfer.for_each_of(&plan.notices));
+
     let named = named_successors(&mut client, &catalog, &flags.node).await?;
     let mut used = Successors::new();
-    let mut errors = Vec::new();
-    for group in groups {
-        let group = &without_intact_others(&mut client, group, &flags.volumes).await?;
+    let mut errors = Vec::from_iter(plan.refusals.into_iter().map(Error::Failed));
+    for group in &plan.groups {
+        let group = &without_intact_others(&mut client, group, &plan.named, &present).await?;
+        if group.volumes.is_empty() {
+            continue;
+        }
+
         let request = RestoreGroupRequest {
             node_id: named.get(&group.node_id).cloned().unwrap_or_default(),
             name: group.names().into_iter().next().unwrap_or_default(),
-            group: Some(SavedGroup { paths_of_backup: catalog.path_names(), ..group.clone() }),
+            group: Some(group.clone()),
             preferred_node_id: used.get(&group.node_id).cloned().unwrap_or_default(),
             replace: flags.replace,
             part: None,
@@ -90,6 +102,14 @@ pub(super) async fn run(flags: RestoreVolumes, connection: &Connection) -> Resul
         text::print_line("the backup has no volumes")?;
     }
     Error::combined(errors)
+}
+
+/// Asks the leader how services mount their volumes and paths now.
+async fn present_catalog(client: &Client) -> Result<VolumeCatalog, Error> {
+    let request = ListGroupsRequest { with_project_paths: true };
+    let answer = client.volume_backups().list_groups(request).await;
+
+    Ok(answer.map_err(call_error)?.into_inner())
 }
 
 /// Returns the groups that the names of volumes and `--from` select.
@@ -138,11 +158,12 @@ fn unknown_node(node: &str) -> Error {
 }
 
 /// Returns a group without the volumes that are not named and still have their data, so that the loss of one volume
-/// does not set the others back.
+/// does not set the others back. A volume whose restore was interrupted does not have its data.
 async fn without_intact_others(
     client: &mut Client,
     group: &SavedGroup,
     named: &[String],
+    present: &VolumeCatalog,
 ) -> Result<SavedGroup, Error> {
     let mut wanted = group.clone();
     if named.is_empty() {
@@ -150,7 +171,11 @@ async fn without_intact_others(
     }
 
     let listed = client.local_volumes(None).await?.volumes;
-    for volume in group.volumes.iter().filter(|volume| !named.contains(&volume.name)) {
+    let is_other = |volume: &&SavedVolume| {
+        !named.contains(&volume.name)
+            && !present.unfinished_archive_ids.contains(&volume.archive_id)
+    };
+    for volume in group.volumes.iter().filter(is_other) {
         let is_intact = has_files(client, group, volume).await?
             || listed.iter().any(|copy| {
                 let has_same_user = copy.users.iter().any(|user| volume.users.contains(user));

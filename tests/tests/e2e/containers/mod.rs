@@ -29,6 +29,7 @@ mod project_networks;
 mod project_paths;
 mod project_places;
 mod project_restarts;
+mod project_restores;
 mod project_rollbacks;
 mod project_routes;
 mod project_runs;

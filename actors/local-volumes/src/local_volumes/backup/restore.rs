@@ -4,7 +4,7 @@ use actors_sessions::{exec::HoldLease, node_calls::ReceiveVolume};
 use futures_util::stream::BoxStream;
 use protocol::swarm::{
     ArchivePart, GroupPlacement, LocalVolume, RestoreGroupRequest, RestoreGroupResponse,
-    SavedGroup, SavedVolume,
+    SavedVolume,
 };
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 
@@ -23,8 +23,8 @@ use crate::{
 /// How many nodes are asked for their space, and how many unsuitable nodes an error names.
 const NODES_MAX: usize = 8;
 
-const UNFINISHED_ADVICE: &str = "some volumes may be filled already: repeat the command, or let \
-                                 waiting tasks start empty with `swarmctl volume release`";
+const UNFINISHED_ADVICE: &str =
+    "if a volume is filled already, its tasks wait for the others: repeat the command";
 
 impl VolumeCalls {
     /// Says where a group would go, or that its tasks have the data already. Changes nothing.
@@ -59,7 +59,7 @@ impl VolumeCalls {
         let target = placement.node_id;
         let work = async {
             self.stop_users(&restore, &lease).await?;
-            self.receive_group(&restore.saved, &target, archives, &lease).await
+            self.receive_group(&restore, &target, archives, &lease).await
         };
         let mut warnings = self.while_leased(&lease, work).await?;
         let listed = self.find_with_paths(&target, &[], &restore.paths()).await?;
@@ -88,9 +88,10 @@ impl VolumeCalls {
             is_present: false,
             has_begun_anew: false,
         };
-        if request.replace {
+        if request.replace || restore.is_resumed(&self.store.view()) {
             return Ok(placement(&self.select_node(restore, request).await?));
         }
+        restore.check_unmarked(&self.store.view())?;
 
         let mut listed = Vec::new();
         for home in &restore.homes {
@@ -182,18 +183,20 @@ impl VolumeCalls {
     /// Has a node fill each volume of a group. Returns where the node has put earlier files.
     async fn receive_group(
         &self,
-        saved: &SavedGroup,
+        restore: &GroupRestore,
         target: &str,
         mut archives: BoxStream<'static, ArchivePart>,
         lease: &HoldLease,
     ) -> Result<Vec<String>, Error> {
         let mut notes = Vec::new();
-        for volume in &saved.volumes {
+        for volume in &restore.saved.volumes {
             let request = ReceiveVolume {
                 volume: new_copy(volume, target),
                 aside_name: Some(aside_name(&volume.name, &lease.id)),
             };
-            match self.receive_from_client(request, &mut archives, lease).await {
+            // The marks come late, so that a client which fails during the first archive leaves the tasks their data.
+            let marking = Box::pin(self.mark_unfinished(restore, target, lease));
+            match self.receive_from_client(request, &mut archives, lease, marking).await {
                 Ok(note) => notes.extend(note),
                 Err(error) => {
                     notes.insert(0, error.to_string());
@@ -209,6 +212,18 @@ impl VolumeCalls {
             }
         }
         Ok(notes)
+    }
+
+    async fn mark_unfinished(
+        &self,
+        restore: &GroupRestore,
+        target: &str,
+        lease: &HoldLease,
+    ) -> Result<(), Error> {
+        let restore = restore.clone();
+        let id = lease.id.clone();
+        let target = target.to_owned();
+        self.write(move |tx| restore.mark(tx, &id, &target)).await
     }
 
     /// Pins the services of a lost node to `target`, and returns a warning for each. A service can fill a transaction.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use actors_placement::bindings::unfinished_restores;
 use actors_sessions::{
     exec::HoldLease,
     node_calls::{SendMode, SendVolume},
@@ -27,11 +28,11 @@ use crate::{
         calls::VolumeCalls,
         group_members::outage_warnings,
         logic::{
-            backup::{catalog, paths},
+            backup::{catalog, paths, uses},
             group::{Reach, VolumeGroup},
             pause::check_stoppable,
             refused,
-            transfer::check_source,
+            transfer::{check_restored, check_source},
         },
         pause::{PauseOutcome, PausedCopies},
     },
@@ -49,6 +50,8 @@ impl VolumeCalls {
         let written = if request.with_project_paths { paths::savable(&view) } else { Vec::new() };
 
         let mut catalog = catalog::plan(&view, &written);
+        catalog.uses = Some(uses::present(&view));
+        catalog.unfinished_archive_ids = unfinished_restores::archive_ids(&view);
         if view.services().any(|service| service.spec.group().is_some()) {
             let warnings = catalog.groups.iter().flat_map(|saved| stop_warnings(&view, saved));
             catalog.stop_warnings = warnings.collect();
@@ -77,6 +80,7 @@ impl VolumeCalls {
 
         let mut copies = self.copies_to_save(&request.node_id, &names, mode, &parts).await?;
         copies.extend(self.paths_to_save(&request.node_id, &written, &parts).await?);
+        copies.iter().try_for_each(|copy| check_restored(&self.store.view(), copy))?;
         if !request.stop || copies.is_empty() {
             return self
                 .while_leased(&lease, self.send_archives(copies, mode, &lease, &parts))

@@ -7,7 +7,9 @@
 
 use actors_loops::orchestrator::{instance::tasks_beside, task::is_wanted};
 use actors_placement::{
-    bindings::{MAIN, VolumeUser, binding, copies, key, of_volume, record},
+    bindings::{
+        MAIN, VolumeUser, binding, copies, key, of_volume, record, unfinished_restores::volume_key,
+    },
     pull::needs_image,
     singleton::is_live,
 };
@@ -15,7 +17,7 @@ use actors_state::store::{Error, Transaction, View};
 use protocol::{
     id::TaskId,
     objects::{Kind, Task},
-    swarm::{CopyFault, CopyRecord, LocalVolume, VolumeBinding, VolumeRecord},
+    swarm::{CopyFault, CopyRecord, LocalVolume, UnfinishedRestore, VolumeBinding, VolumeRecord},
 };
 
 use super::user_mounting;
@@ -104,6 +106,7 @@ pub(crate) fn is_kept_by(copy: &LocalVolume, tasks: &[TaskId]) -> bool {
 /// ones.
 pub(crate) fn forget_copy(tx: &mut Transaction, volume: &str, node: &str) -> Result<(), Error> {
     tx.remove_state::<CopyRecord>(&key(volume, node))?;
+    tx.remove_state::<UnfinishedRestore>(&volume_key(volume, node))?;
     remove_from_bindings(tx, volume, node)?;
     remove_from_record(tx, volume, node)
 }

@@ -1,13 +1,16 @@
 //! After a restore of the managers, finds the directly mounted folders that a move has turned into volumes since the backup.
 //! Such a volume is a newer copy of its folder.
 
-use actors_placement::bindings::{copies, has_data_on, project_paths, record};
+use actors_placement::bindings::{
+    copies, has_data_on, project_paths, record, unfinished_restores::path_key,
+};
 use actors_state::store::{self, Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     objects::Node,
     swarm::{
         BindVolumeRequest, CopyRecord, LocalVolume, ProjectData, ProjectPath, RestoredFolders,
+        UnfinishedRestore,
     },
     wire::node_status::State,
 };
@@ -198,6 +201,8 @@ pub(crate) fn adopt_copy(
 
 /// Records that an admin has chosen the present folder of a path. Its project then waits for no node.
 pub(crate) fn accept_folder(tx: &mut Transaction, path: &ProjectPath) -> Result<(), store::Error> {
+    tx.remove_state::<UnfinishedRestore>(&path_key(path))?;
+
     if let Some(mut record) = tx.project(&path.project) {
         // The project folder may be a new one, which must not count as a loss of this data.
         let accepted = record.places.values_mut().filter(|place| path.provides(&place.path));

@@ -4,18 +4,21 @@ use std::{collections::BTreeSet, time::Duration};
 
 use actors_placement::bindings::{
     VolumeHome, VolumeUser, copies, pinned::pinned_service, record, remedies::use_command,
+    unfinished_restores,
 };
 use actors_sessions::node_calls::SendMode;
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     objects::Task,
-    swarm::{CopyExpectation, LocalVolume, VolumeRecord},
+    restore_plan::{PlaceAddress, address},
+    swarm::{CopyExpectation, LocalVolume, PlaceUse, VolumeCatalog, VolumeRecord},
     wire::node_status::State,
 };
 use rand::RngCore;
 
 use super::{
+    backup::uses,
     group::{RebindCause, VolumeGroup},
     refused,
     removal::end_hold,
@@ -50,6 +53,29 @@ pub(crate) fn check_source(view: &View, copy: &LocalVolume, mode: SendMode) -> R
         )));
     }
     Ok(())
+}
+
+/// Fails if the restore of a copy is unfinished. A move or a backup would pass its data off as complete.
+pub(crate) fn check_restored(view: &View, copy: &LocalVolume) -> Result<(), Error> {
+    unfinished_restores::describe_copy(view, copy).map_or(Ok(()), |why| Err(refused(why)))
+}
+
+/// Fails if an import on a node would fill a volume that no service mounts, although its name stands for data of one.
+pub(crate) fn check_import(view: &View, name: &str, node: &str) -> Result<(), Error> {
+    let present = uses::present(view);
+    let no_backup = VolumeCatalog::default();
+    let PlaceAddress::Mounted(mounted) = address(name, &no_backup, &present) else { return Ok(()) };
+    let PlaceUse { service, target, place, project_path, .. } = mounted;
+
+    let advice = match project_path {
+        Some(path) if path.node_id == node || place != name => {
+            format!("mounts {} directly: stop it, and unpack the archive there", path.path)
+        }
+        None if place != name => format!("now has volume {place} at {target}: import into that"),
+        // `volume use` can replace a folder by a volume on another node.
+        Some(_) | None => return Ok(()),
+    };
+    Err(refused(format!("no service would mount volume {name}, because {service} {advice}")))
 }
 
 /// Names a service or an outside container that uses a copy without being bound to it.

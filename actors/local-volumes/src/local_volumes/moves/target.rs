@@ -18,8 +18,12 @@ use crate::{
     local_volumes::{
         VolumeCalls,
         logic::{
-            generations::obstacle_to_move, group::VolumeGroup, moves::newer_copy_on, refused,
-            relocation::GroupMove, transfer::check_source,
+            generations::obstacle_to_move,
+            group::VolumeGroup,
+            moves::newer_copy_on,
+            refused,
+            relocation::GroupMove,
+            transfer::{check_restored, check_source},
         },
     },
 };
@@ -52,6 +56,7 @@ impl VolumeCalls {
         let mut copies = Vec::new();
         for volume in self.copies(&group.node, &group.volumes, &group.paths).await? {
             check_source(&self.store.view(), &volume, SendMode::Exact)?;
+            check_restored(&self.store.view(), &volume)?;
             if let Some(obstacle) = obstacle_to_move(&self.store.view(), &volume) {
                 return Err(refused(obstacle));
             }

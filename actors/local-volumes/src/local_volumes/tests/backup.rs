@@ -6,9 +6,13 @@ use protocol::swarm::{CopyIdentity, RestoreGroupRequest, SavedGroup, SavedVolume
 use rand::{SeedableRng, rngs::StdRng};
 
 use super::*;
-use crate::local_volumes::logic::backup::{
-    catalog,
-    restore::{GroupRestore, record_origin},
+use crate::local_volumes::logic::{
+    backup::{
+        catalog,
+        restore::{GroupRestore, record_origin},
+        uses,
+    },
+    transfer::check_restored,
 };
 
 fn random() -> StdRng {
@@ -256,6 +260,29 @@ fn only_the_copy_of_an_interrupted_restore_is_replaced_unasked() {
 
     record_origin(&mut tx, &restore.saved.volumes[0], "a").unwrap();
     assert!(restore.check_replaceable(&tx, &[copy_on("a")]).is_ok());
+}
+
+#[test]
+fn interrupted_restore_marks_only_the_copies_that_it_replaces() {
+    for (target, is_marked) in [("a", true), ("b", false)] {
+        let mut tx = cluster_bound_to("a");
+        let restore = restore_of(&tx, "a");
+        restore.hold(&mut tx, "hold", NOW, &mut random()).unwrap();
+
+        restore.mark(&mut tx, "hold", target).unwrap();
+        assert_eq!(check_restored(&tx, &copy_on("a")).is_err(), is_marked, "{target}");
+
+        restore.commit(&mut tx, "hold", target, &[]).unwrap();
+        assert!(check_restored(&tx, &copy_on("a")).is_ok());
+    }
+}
+
+#[test]
+fn uses_name_the_service_and_the_slot_of_a_volume() {
+    let listed = uses::present(&cluster_bound_to("a")).uses;
+
+    let [only] = &listed[..] else { panic!("{listed:?}") };
+    assert_eq!((only.service.as_str(), only.slot, only.place.as_str()), ("db", 1, DATA));
 }
 
 #[test]

@@ -19,7 +19,7 @@ use crate::local_volumes::logic::{
     group::{Reach, VolumeGroup},
     moves,
     relocation::{GroupMove, movable_paths},
-    restored_folders,
+    removal, restored_folders,
 };
 
 fn name() -> String {
@@ -78,6 +78,56 @@ fn task_waits_while_its_folder_is_held() {
     group(&tx).hold(&mut tx, "backup").unwrap();
 
     assert!(matches!(claim(&tx, &running_task(&tx, "a")), Claim::Wait(_)));
+}
+
+/// Returns a store in which a restore of `./pg` has lost its hold after it has marked the folder.
+fn interrupted_restore() -> (Transaction, GroupRestore) {
+    let mut tx = project_on("a");
+    let restore = GroupRestore::new(&tx, saved(&tx)).unwrap();
+    restore.hold(&mut tx, "first", NOW, &mut StdRng::seed_from_u64(1)).unwrap();
+    restore.mark(&mut tx, "first", "a").unwrap();
+
+    removal::end_hold(&mut tx, &name(), "first").unwrap();
+    (tx, restore)
+}
+
+#[test]
+fn task_waits_after_an_interrupted_restore_until_that_completes() {
+    let (mut tx, restore) = interrupted_restore();
+    let task = running_task(&tx, "a");
+    assert!(matches!(claim(&tx, &task), Claim::Wait(reason) if reason.contains("was interrupted")));
+    assert!(restore.is_resumed(&tx));
+
+    restore.hold(&mut tx, "second", NOW, &mut StdRng::seed_from_u64(1)).unwrap();
+    restore.commit(&mut tx, "second", "a", &[]).unwrap();
+
+    assert_eq!(claim(&tx, &task), Claim::Prefer(Vec::new()));
+}
+
+#[test]
+fn admin_can_accept_a_folder_after_an_interrupted_restore() {
+    let (mut tx, _) = interrupted_restore();
+    let path = project_paths::all(&tx).remove(0);
+
+    restored_folders::accept_folder(&mut tx, &path).unwrap();
+
+    assert_eq!(claim(&tx, &running_task(&tx, "a")), Claim::Prefer(Vec::new()));
+}
+
+#[test]
+fn other_backup_does_not_resume_an_interrupted_restore() {
+    let (tx, mut restore) = interrupted_restore();
+    restore.saved.volumes[0].archive_id = "other".into();
+
+    assert!(!restore.is_resumed(&tx));
+    assert!(restore.check_unmarked(&tx).is_err());
+}
+
+#[test]
+fn restore_that_has_lost_its_hold_replaces_nothing_more() {
+    let (mut tx, restore) = interrupted_restore();
+
+    assert!(restore.mark(&mut tx, "first", "a").is_err());
 }
 
 #[test]

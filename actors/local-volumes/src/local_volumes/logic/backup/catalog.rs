@@ -76,7 +76,7 @@ fn group_around(view: &View, first: &str, node: &str, written: &[ProjectPath]) -
         node_name: view.node_name(node).to_owned(),
         volumes: names.into_iter().map(planned).collect(),
         with_project_paths: reach == Reach::Data,
-        paths_of_backup: Vec::new(),
+        ..Default::default()
     }
 }
 

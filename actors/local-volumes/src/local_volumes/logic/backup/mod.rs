@@ -1,6 +1,8 @@
 //! The decisions about the volumes in a backup. A *group* is the volumes of one node that are mounted together.
 
 pub(crate) mod catalog;
+mod marks;
 pub(crate) mod paths;
 pub(crate) mod restore;
 mod unsaved;
+pub(crate) mod uses;

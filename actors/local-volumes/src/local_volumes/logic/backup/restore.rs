@@ -10,6 +10,7 @@ use actors_placement::{
         pinned::pinned_service,
         project_paths, record,
         remedies::{node_argument, repair_listing},
+        unfinished_restores::path_key,
     },
     node_remedies::forced_removal,
 };
@@ -21,13 +22,13 @@ use protocol::{
     remedy,
     swarm::{
         CopyFault, CopyRecord, LocalVolume, ProjectPath, RestoreGroupRequest, SavedGroup,
-        SavedVolume, VolumeBinding,
+        SavedVolume, UnfinishedRestore, VolumeBinding,
     },
     wire::node_status::State,
 };
 use rand::RngCore;
 
-use super::paths;
+use super::{paths, uses};
 use crate::local_volumes::logic::restored_folders;
 use crate::{
     control::{Error, logic::node},
@@ -287,6 +288,9 @@ impl GroupRestore {
             if home.paths.is_empty() {
                 home.rebind(tx, target, RebindCause::Choice)?;
             }
+            for path in &home.paths {
+                tx.remove_state::<UnfinishedRestore>(&path_key(path))?;
+            }
         }
 
         for volume in &self.saved.volumes {
@@ -294,6 +298,12 @@ impl GroupRestore {
             match copy.and_then(|copy| copy.project_path.as_ref()) {
                 Some(found) => paths::record_restore(tx, volume, found, target)?,
                 None => record_origin(tx, volume, target)?,
+            }
+        }
+
+        for awaited in &self.saved.awaited_uses {
+            if self.saved.volumes.iter().any(|volume| volume.name == awaited.place) {
+                uses::record_awaited(tx, awaited)?;
             }
         }
         Ok(())
@@ -318,7 +328,7 @@ fn lineage_of(copy: &LocalVolume) -> Option<&str> {
 
 /// Names the command that overrides a refusal. It has the volume and its node in the backup, because it would otherwise replace
 /// all volumes, or be refused for a service with replicas.
-fn replace_advice(volume: &str, saved: &SavedGroup) -> String {
+pub(super) fn replace_advice(volume: &str, saved: &SavedGroup) -> String {
     let command = remedy::restore_over_volume_from(volume, &saved.node_name);
 
     format!("{command} goes back to the backup, and deletes nothing")

@@ -17,7 +17,7 @@ use actors_loops::orchestrator::{
 use actors_placement::{
     bindings::{
         MAIN, VolumeUser, binding, copies, key, of_volume, pinned::PinnedService, record,
-        remedies::node_argument, users_on,
+        remedies::node_argument, unfinished_restores::volume_key, users_on,
     },
     scheduler::move_target,
     singleton::is_live,
@@ -29,7 +29,9 @@ use protocol::{
     objects::{Node, Service, Task},
     reason::StatusReason,
     remedy,
-    swarm::{CopyRecord, ProjectPath, Sticky, VolumeBinding, VolumeMove, VolumeRecord},
+    swarm::{
+        CopyRecord, ProjectPath, Sticky, UnfinishedRestore, VolumeBinding, VolumeMove, VolumeRecord,
+    },
 };
 use rand::RngCore;
 
@@ -275,6 +277,10 @@ impl VolumeGroup {
                 former.append(&mut binding.left_node_ids);
             }
             tx.put_state(&key, &binding)?;
+        }
+
+        for node in [self.node.as_str(), target] {
+            tx.remove_state::<UnfinishedRestore>(&volume_key(volume, node))?;
         }
 
         let given_up = self.given_up_copies(tx, volume, target, cause);
