@@ -7,7 +7,9 @@ use std::path::Path;
 
 use crate::{
     container_option::volume_name,
-    swarm::{DataUse, DeclaredVolumes, ProjectData, ServiceImages, Sticky, data_use::Kind},
+    swarm::{
+        DataUse, DeclaredVolumes, ImagePaths, ProjectData, ServiceImages, Sticky, data_use::Kind,
+    },
     wire::{Mount, ServiceSpec, Task, TaskSpec, mount::Type, task_status::RuntimeStatus},
 };
 
@@ -84,6 +86,13 @@ impl DeclaredVolumes {
     pub fn generated_name_at(&self, path: &str) -> Option<&String> {
         let mut names = self.generated_names.iter();
         names.find(|(own, _)| Path::new(own) == Path::new(path)).map(|(_, name)| name)
+    }
+}
+
+impl ImagePaths {
+    /// Whether the image declares a volume at a path.
+    pub fn declares(&self, path: &str) -> bool {
+        self.paths.iter().any(|declared| Path::new(declared) == Path::new(path))
     }
 }
 

@@ -2,6 +2,7 @@
 //! needs no runtime.
 
 pub mod address;
+pub mod anonymous_volume;
 pub mod backup_due;
 pub mod bulk;
 pub mod cluster_image;

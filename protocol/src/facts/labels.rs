@@ -31,7 +31,7 @@ const MOUNTED_IMAGE_PREFIX: &str = "swarm.stack.mounted-image.";
 const COMMON_PREFIX: &str = "swarm.stack.";
 
 /// Docker's label with the name of a stack. The deployment writes it, as for any stack.
-pub(super) const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
+pub(crate) const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 
 /// The project of a service that has the label of projects, but is in no stack. No stack can have this name.
 const UNNAMED_PROJECT: &str = "?";

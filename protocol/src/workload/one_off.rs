@@ -43,6 +43,7 @@ impl StartRunRequest {
         // An empty policy has the condition NONE, so the command runs once.
         task.restart = Some(RestartPolicy::default());
         isolate_from_traffic(&mut task, alias_in_stack(source, &name), &options);
+        give_own_anonymous_volumes(&mut task, service);
         self.adapt_placement(&mut task);
 
         if let Some(container) = task.container_mut() {
@@ -159,6 +160,18 @@ fn isolate_from_traffic(task: &mut TaskSpec, own_alias: Option<&str>, options: &
         }
         network.aliases.extend(own_alias.map(str::to_owned));
         network.addresses.clear();
+    }
+}
+
+/// Gives the job new anonymous volumes, as Compose does. Those of the service belong to its containers.
+fn give_own_anonymous_volumes(task: &mut TaskSpec, service: &Service) {
+    let facts = service.spec.facts();
+    let Some(container) = task.container_mut() else { return };
+
+    for mount in &mut container.mounts {
+        if mount.is_anonymous_of(&facts.project, service.name()) {
+            mount.make_temporary();
+        }
     }
 }
 

@@ -125,7 +125,10 @@ fn create_one_off(
     check_not_one_off(source)?;
 
     let mut spec = request.job_spec(source);
-    mount_image_volumes(tx, source, &mut spec);
+    // As under Compose, a run in a project has anonymous volumes of its own.
+    if !source.spec.is_of_project() {
+        mount_image_volumes(tx, source, &mut spec);
+    }
     if request.has_default_command() {
         check_no_second_server(tx, source, &spec)?;
     }

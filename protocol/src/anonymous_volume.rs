@@ -1,0 +1,219 @@
+//! Recognises the anonymous volumes of a project's services. A spec mounts each under a name, so that it outlasts a task.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    container_option::volume_name,
+    facts::labels::NAMESPACE_LABEL,
+    image_volume::{VolumeOwner, is_generated_name},
+    local_volume::SLOT_SUFFIX,
+    swarm::{DataUse, ProjectData, data_use::Kind},
+    wire::{
+        Mount, ServiceSpec,
+        mount::{Type, VolumeOptions},
+    },
+};
+
+/// How much of the archive of an image's folder is searched for a file.
+pub const PROBED_BYTES_MAX: usize = 256 << 10;
+
+/// Names the service to which a mounted volume belongs as an anonymous one, where the name of the volume cannot tell:
+/// a user may also mount the volume of an image by its name.
+const OWNER_LABEL: &str = "swarmctl.anonymous-of";
+
+/// The longest name of a service. A longer one is cut, and ends in a checksum.
+const SERVICE_NAME_BYTES_MAX: usize = 63;
+
+const TAR_BLOCK_BYTES: usize = 512;
+
+/// Returns the name for the anonymous volume that the files give to the first replica of the service `key`.
+pub fn name_in_files(project: &str, key: &str, target: &str) -> String {
+    format!("{project}_{}", volume_name(key, target))
+}
+
+/// Whether a volume has the name that [`name_in_files`] gives to a service with this full name.
+fn has_name_in_files(project: &str, service: &str, target: &str, volume: &str) -> bool {
+    let ending_bytes = volume_name("", target).len();
+    let Some(owner) = volume.get(..volume.len().saturating_sub(ending_bytes)) else { return false };
+    let Some(key) = owner.strip_prefix(&format!("{project}_")) else { return false };
+
+    let full_name = owner.replace('.', "-");
+    let is_own = match service.rsplit_once('-') {
+        Some((kept, _checksum)) if full_name.len() > SERVICE_NAME_BYTES_MAX => {
+            full_name.starts_with(kept)
+        }
+        Some(_) | None => full_name == service,
+    };
+    is_own && volume == name_in_files(project, key, target)
+}
+
+impl Mount {
+    /// Returns the mount of a volume of a project, as a compose file without options describes it.
+    pub fn of_project_volume(project: &str, volume: &str, target: &str) -> Self {
+        let labels = BTreeMap::from([(NAMESPACE_LABEL.to_owned(), project.to_owned())]);
+
+        Self {
+            r#type: Type::Volume.into(),
+            source: volume.to_owned(),
+            target: target.to_owned(),
+            volume_options: Some(VolumeOptions { labels, ..Default::default() }),
+            ..Default::default()
+        }
+    }
+
+    /// Returns the name that the mounted volume has in the first slot.
+    pub fn first_volume(&self) -> &str {
+        self.source.trim_end_matches(SLOT_SUFFIX)
+    }
+
+    /// Makes this the mount of an anonymous volume of a service, whatever the name of the volume.
+    pub fn mark_as_anonymous(&mut self, project: &str, service: &str) {
+        if !has_name_in_files(project, service, &self.target, self.first_volume()) {
+            let labels = &mut self.volume_options.get_or_insert_default().labels;
+            labels.insert(OWNER_LABEL.to_owned(), service.to_owned());
+        }
+    }
+
+    /// Whether the volume is an anonymous one of this service, and not one that it has from another service.
+    pub fn is_anonymous_of(&self, project: &str, service: &str) -> bool {
+        self.is_named_by_files(project, service) || self.is_inherited_by(service)
+    }
+
+    /// Whether the volume is an anonymous one of this service with the name that the files give it.
+    pub fn is_named_by_files(&self, project: &str, service: &str) -> bool {
+        self.r#type() == Type::Volume
+            && has_name_in_files(project, service, &self.target, self.first_volume())
+    }
+
+    /// Whether the volume is an anonymous one of this service that has kept an earlier name.
+    pub fn is_inherited_by(&self, service: &str) -> bool {
+        let options = self.volume_options.as_ref();
+        let owner = options.and_then(|options| options.labels.get(OWNER_LABEL));
+
+        owner.is_some_and(|owner| owner == service)
+    }
+
+    /// Lets the engine create a new volume for each container, and delete it with the container.
+    pub fn make_temporary(&mut self) {
+        let nocopy = self.volume_options.as_ref().is_some_and(|options| options.nocopy);
+
+        self.source.clear();
+        self.volume_options = nocopy.then(|| VolumeOptions { nocopy, ..Default::default() });
+    }
+}
+
+impl DataUse {
+    /// Whether the place is an anonymous volume of the service with the name that the files would give it.
+    pub fn has_name_in_files(&self, project: &str) -> bool {
+        has_name_in_files(project, &self.service, &self.target, &self.location)
+    }
+
+    /// Whether the place is an anonymous volume of the service, from its files or from its image.
+    pub fn is_anonymous(&self, project: &str) -> bool {
+        let Self { service, location, .. } = self;
+
+        match self.kind() {
+            Kind::ImageVolume => true,
+            Kind::Volume => {
+                self.has_name_in_files(project)
+                    || VolumeOwner::of_volume(location).is_some_and(|of| of.service == service)
+                    || is_generated_name(location)
+            }
+            Kind::SentFolder | Kind::NodePath => false,
+        }
+    }
+}
+
+impl ServiceSpec {
+    /// Returns the mounts of the anonymous volumes that have the names which the files give them.
+    pub fn mounts_named_by_files(&self) -> Vec<&Mount> {
+        let facts = self.facts();
+        let mounts = self.container().into_iter().flat_map(|container| &container.mounts);
+
+        mounts.filter(|mount| mount.is_named_by_files(&facts.project, self.name())).collect()
+    }
+
+    /// Returns the mounts of the anonymous volumes that another image has filled. A service that is created again gets
+    /// new ones if its image has files for them. A path that the last image has declared holds data, and is left out.
+    pub fn mounts_of_earlier_image(&self, record: &ProjectData) -> Vec<&Mount> {
+        let Some(container) = self.container() else { return Vec::new() };
+        let last_image = record.images.get(self.name());
+
+        let mut mounts = self.mounts_named_by_files();
+        mounts.retain(|mount| {
+            let first_image = record.first_images.get(mount.first_volume());
+            let takes_files = !mount.volume_options.as_ref().is_some_and(|options| options.nocopy);
+
+            first_image.is_some_and(|first| *first != container.image)
+                && takes_files
+                && !last_image.is_some_and(|image| image.declares(&mount.target))
+        });
+        mounts
+    }
+}
+
+/// Whether the beginning of a tar archive has anything but folders.
+pub fn has_files(archive: &[u8]) -> bool {
+    let mut position: usize = 0;
+
+    while let Some(header) = archive.get(position..).and_then(|rest| rest.get(..TAR_BLOCK_BYTES)) {
+        let name = &header[..100];
+        let size = String::from_utf8_lossy(&header[124..135]);
+        let entry_type = header[156];
+
+        let is_end = name.iter().all(|byte| *byte == 0);
+        // The letters stand for records with a long name or further attributes of the next entry.
+        let is_file = !matches!(entry_type, b'5' | b'x' | b'g' | b'L' | b'K');
+        if is_end || is_file {
+            return !is_end;
+        }
+
+        let Ok(size) = u32::from_str_radix(size.trim(), 8) else { return false };
+        position += TAR_BLOCK_BYTES + (size as usize).next_multiple_of(TAR_BLOCK_BYTES);
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mount_of(key: &str) -> Mount {
+        let volume = name_in_files("shop", key, "/data") + SLOT_SUFFIX;
+        Mount::of_project_volume("shop", &volume, "/data")
+    }
+
+    fn empty_entry(entry_type: u8) -> Vec<u8> {
+        let mut header = vec![0; TAR_BLOCK_BYTES];
+        header[0] = b'a';
+        header[124..135].fill(b'0');
+        header[156] = entry_type;
+        header
+    }
+
+    #[test]
+    fn anonymous_volume_belongs_only_to_its_service() {
+        assert!(mount_of("api.v2").is_anonymous_of("shop", "shop_api-v2"));
+        assert!(!mount_of("db").is_anonymous_of("shop", "shop_web"));
+    }
+
+    #[test]
+    fn volume_of_an_image_that_a_user_mounts_by_name_is_not_anonymous() {
+        let volume = VolumeOwner::new("shop_db", 1, "x7k").volume_at("/data");
+        let mut mount = Mount::of_project_volume("shop", &volume, "/data");
+        assert!(!mount.is_anonymous_of("shop", "shop_db"));
+
+        mount.mark_as_anonymous("shop", "shop_db");
+
+        assert!(mount.is_anonymous_of("shop", "shop_db"));
+    }
+
+    #[test]
+    fn archive_of_folders_has_no_files() {
+        let folder = empty_entry(b'5');
+
+        assert!(!has_files(&[]));
+        assert!(!has_files(&[folder.clone(), vec![0; TAR_BLOCK_BYTES]].concat()));
+        assert!(has_files(&[folder, empty_entry(b'0')].concat()));
+    }
+}
