@@ -9,8 +9,8 @@ use protocol::{
     cluster_image,
     image::{ImageReference, is_host},
     swarm::{
-        ImagePaths, ImagePull, LackingNode, LocateImageRequest, PullImageRequest, WantedImage,
-        image_pull::State, projects_client::ProjectsClient,
+        ImagePaths, ImagePull, LackingNode, LocateImageRequest, LocateImageResponse,
+        PullImageRequest, WantedImage, image_pull::State, projects_client::ProjectsClient,
     },
     wire::ServiceSpec,
 };
@@ -117,6 +117,25 @@ pub(crate) async fn declared_volumes(
     }
 }
 
+/// Returns those of some paths at which the image of a spec has files, and declares no volume. Returns none if no node
+/// can be asked, or can get the image.
+pub(crate) async fn filled_paths(
+    client: &Client,
+    spec: &ServiceSpec,
+    paths: Vec<String>,
+    manner: PullManner,
+) -> Result<Vec<String>, Error> {
+    let Some(new) = NewImage::of(spec) else { return Ok(Vec::new()) };
+    let Some(Fetched::Present(Some(declared))) = manner.wait_for(new.fetch(client, manner)).await?
+    else {
+        return Ok(Vec::new());
+    };
+
+    let mut filled = new.locate(client, paths).await?.filled_paths;
+    filled.retain(|path| !declared.declares(path));
+    Ok(filled)
+}
+
 impl<'s> NewImage<'s> {
     /// Returns `None` for a service that starts no container, or gets its image from the managers.
     fn of(spec: &'s ServiceSpec) -> Option<Self> {
@@ -132,12 +151,22 @@ impl<'s> NewImage<'s> {
         Some(Self { spec, image: WantedImage { name: name.clone(), registry_auth } })
     }
 
+    /// Asks which node has the image, and at which of some paths it has files.
+    async fn locate(
+        &self,
+        client: &Client,
+        probed_paths: Vec<String>,
+    ) -> Result<LocateImageResponse, Error> {
+        let mut leader = ProjectsClient::new(client.channel.clone());
+        let request = LocateImageRequest { spec: Some(self.spec.clone()), probed_paths };
+
+        let call = async { Ok(leader.locate_image(request).await?) };
+        Ok(within(ANSWER_TIMEOUT, call).await?.into_inner())
+    }
+
     /// Lets one node after the other try, until one has the image.
     async fn fetch(&self, client: &Client, manner: PullManner) -> Result<Fetched, Error> {
-        let mut leader = ProjectsClient::new(client.channel.clone());
-        let request = LocateImageRequest { spec: Some(self.spec.clone()) };
-        let call = async { Ok(leader.locate_image(request).await?) };
-        let located = within(ANSWER_TIMEOUT, call).await?.into_inner();
+        let located = self.locate(client, Vec::new()).await?;
         if located.declared_volumes.is_some() {
             return Ok(Fetched::Present(located.declared_volumes));
         }

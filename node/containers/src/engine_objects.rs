@@ -10,7 +10,7 @@ use protocol::{
 use crate::{
     EngineVolumes,
     engine::EngineError,
-    images::{declared_volumes, is_present},
+    images::{declared_volumes, filled_paths, is_present},
     networks::external_names,
 };
 
@@ -49,6 +49,11 @@ impl EngineVolumes {
                 found.declared_volumes = Some(paths);
                 found.images.push(image);
             }
+        }
+
+        if let Some(image) = found.images.last().filter(|_| !wanted.filled_paths.is_empty()) {
+            let search = filled_paths::find(engine, image, &wanted.filled_paths);
+            found.filled_paths = Box::pin(search).await?;
         }
 
         if !wanted.networks.is_empty() {

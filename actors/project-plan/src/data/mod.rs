@@ -4,6 +4,7 @@
 mod found;
 mod moves;
 mod origin;
+pub mod renewal;
 mod reserved_ids;
 
 use std::collections::BTreeSet;
@@ -194,6 +195,7 @@ fn with_deployed(running: &Running, cluster: &DataSnapshot) -> ProjectData {
 
     let mut record = next_record(&record, &deployed_mounts(running, cluster), &[]);
     moves::follow_recorded_moves(&mut record);
+    renewal::complete_first_images(&mut record, running);
     record
 }
 

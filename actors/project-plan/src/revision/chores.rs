@@ -8,15 +8,17 @@ use protocol::{
     remedy,
     swarm::{
         ArchivePart, DeferredOrder, DeployStackRequest, ImportVolumeRequest, LocalVolume,
-        RolloutChores, VolumeRenewal,
+        ProjectFacts, RolloutChores, VolumeRenewal,
     },
-    wire::{Service, Task},
+    wire::{Service, ServiceSpec, Task},
 };
 use rollout::{
     health::{ReplicaCondition, has_ended, replica_conditions},
     object::mode::is_global,
     plan::{ClusterFacts, wanted_specs},
 };
+
+use crate::data::renewal::renewal_of;
 
 /// Returns what a request asks the leader to do beside writing specs, such as emptying ("renewing") volumes. Adds a
 /// finding for each emptied volume, and fails if its service cannot be stopped for that.
@@ -43,6 +45,7 @@ pub(super) fn plan(
         let mut volumes = facts.renewed_volumes.clone();
         volumes.retain(|volume| !is_of_earlier_service(&volume.name, &service, cluster));
         if volumes.is_empty() {
+            chores.renewals.extend(renewal_for_new_image(spec, project, cluster, findings));
             continue;
         }
 
@@ -57,6 +60,29 @@ pub(super) fn plan(
     // Volumes are emptied and overwritten in a phase of preparation, before the specs are written.
     chores.is_preparing = !chores.renewals.is_empty() || !chores.overwrites.is_empty();
     Ok(chores)
+}
+
+/// Returns the renewal that no flag has asked for, and adds a finding for each of its volumes.
+fn renewal_for_new_image(
+    spec: &ServiceSpec,
+    facts: &ProjectFacts,
+    cluster: &ClusterFacts<'_>,
+    findings: &mut Vec<Finding>,
+) -> Option<VolumeRenewal> {
+    // Docker would not continue the rollout.
+    if cluster.has_docker_manager() {
+        return None;
+    }
+
+    let renewal = renewal_of(spec, facts, &cluster.running, &cluster.data)?;
+    for volume in &renewal.volumes {
+        let statement = format!(
+            "volume {} gets the files of the new image, and its earlier files are kept",
+            volume.name
+        );
+        findings.push(FindingCode::VolumeRenewed.of_service(spec.name(), statement));
+    }
+    Some(renewal)
 }
 
 /// Whether a volume of an image is one that a new service does not get, although it is named after that service.

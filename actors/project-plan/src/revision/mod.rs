@@ -93,7 +93,10 @@ impl Plan {
         let data_facts = facts.data.unwrap_or_default();
         findings.extend(harms_of_specs(&wanted, &data_facts, cluster));
         let staying = staying_services(&request, &data_facts, cluster);
-        let data = data::plan_data(&wanted, &staying, &data_facts, &cluster.running, &cluster.data);
+        let mut data =
+            data::plan_data(&wanted, &staying, &data_facts, &cluster.running, &cluster.data);
+        let renewals = &chores.renewals;
+        data::renewal::record_first_images(&mut data.record, &wanted, renewals, &cluster.data);
 
         let pruning = Pruning::of_request(&request);
         let plan = Self {

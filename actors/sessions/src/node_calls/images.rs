@@ -26,8 +26,14 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl NodeCalls {
     /// Returns the nodes that should try to pull the image of a spec, the best first. Returns none as soon as a node that
-    /// could run the service says that it has the image, and which volumes that declares.
-    pub async fn locate_image(&self, view: &View, spec: &ServiceSpec) -> LocateImageResponse {
+    /// could run the service says that it has the image, and which volumes that declares. That node also
+    /// searches the image for files at `probed_paths`.
+    pub async fn locate_image(
+        &self,
+        view: &View,
+        spec: &ServiceSpec,
+        probed_paths: Vec<String>,
+    ) -> LocateImageResponse {
         let Some(container) = spec.container() else { return LocateImageResponse::default() };
         let question = NodeObjects { images: vec![container.image.clone()], ..Default::default() };
         let mut nodes = candidates(view, spec);
@@ -39,8 +45,14 @@ impl NodeCalls {
         let mut answers = self.fan_out(view, nodes.clone(), question, ANSWER_TIMEOUT, keep_answer);
         while let Some(answer) = answers.next().await {
             if !answer.value.images.is_empty() {
+                let probe = self.filled_paths(view, &answer.node, &container.image, probed_paths);
+                let filled_paths = Box::pin(probe).await;
                 let declared_volumes = answer.value.declared_volumes;
-                return LocateImageResponse { lacking_nodes: Vec::new(), declared_volumes };
+                return LocateImageResponse {
+                    lacking_nodes: Vec::new(),
+                    declared_volumes,
+                    filled_paths,
+                };
             }
             if answer.outcome.is_err() {
                 nodes.retain(|id| *id != answer.node);
@@ -53,7 +65,27 @@ impl NodeCalls {
         };
         LocateImageResponse {
             lacking_nodes: nodes.iter().map(describe).collect(),
-            declared_volumes: None,
+            ..Default::default()
+        }
+    }
+
+    /// Returns those of some paths at which an image on a node has files; none if the node cannot tell.
+    async fn filled_paths(
+        &self,
+        view: &View,
+        node: &NodeId,
+        image: &str,
+        paths: Vec<String>,
+    ) -> Vec<String> {
+        if paths.is_empty() {
+            return paths;
+        }
+        let images = vec![image.to_owned()];
+        let question = NodeObjects { images, filled_paths: paths, ..Default::default() };
+
+        match timeout(REPORT_TIMEOUT, self.call(view, node, question)).await {
+            Ok(Ok(Some(answer))) => answer.filled_paths,
+            Ok(Ok(None) | Err(_)) | Err(_) => Vec::new(),
         }
     }
 

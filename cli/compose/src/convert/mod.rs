@@ -32,9 +32,11 @@ use std::{
 };
 
 use protocol::wire::{NetworkSpec, SecretSpec, ServiceSpec};
+use rollout::plan::data::anonymous::VolumeSource;
 
 use self::scope::StackScope;
 use crate::{
+    context::Context,
     diagnostic::{Diagnostic, Place},
     load::Project,
     tree::{Field, Mapping},
@@ -118,6 +120,8 @@ pub struct StackService {
     pub spec: ServiceSpec,
     /// The full names of the services that it waits for.
     pub depends_on: BTreeMap<String, Condition>,
+    /// The services whose volumes it has through `volumes_from`, also indirectly, in the order of their precedence.
+    pub volume_sources: Vec<VolumeSource>,
     pub(crate) restrictions: ServiceRestrictions,
 }
 
@@ -145,17 +149,14 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
     scope::check_stack_name(name, &root)?;
     let project_folder = context.is_compose.then_some(folder);
     let mut hook_owners = BTreeMap::new();
+    let mut volume_sources = BTreeMap::new();
     if context.is_compose {
-        rewrite::resolve_references(&mut root, name, &mut context)?;
+        volume_sources = rewrite::resolve_references(&mut root, name, &mut context)?;
         hook_owners = pre_start::add_jobs(&mut root, name, &mut context)?;
     }
 
     let section = |key| Field(root.get(key));
-    if let Some(own) = section("name").0
-        && own.text()? != name
-    {
-        context.warn(&own.place, format!("ignored: the command line calls the stack {name}"));
-    }
+    warn_of_other_name(section("name"), name, &mut context)?;
 
     let mut scope = StackScope::new(name, &root, &inactive, context);
     let services = section("services").required(&root, "services")?;
@@ -180,6 +181,7 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
     let mut services = order::sorted(services, converted, &mut scope)?;
     for service in &mut services {
         service.restrictions = restrictions.remove(service.key.as_str()).unwrap_or_default();
+        service.volume_sources = volume_sources.remove(&service.key).unwrap_or_default();
     }
     hook_volumes::share(services.iter_mut().map(|service| &mut service.spec).collect());
 
@@ -215,6 +217,20 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
         warnings: scope.context.warnings.into_iter().collect(),
         refusals: scope.refusals.into_iter().collect(),
     })
+}
+
+/// Warns if the files give the stack another name than the command line does.
+fn warn_of_other_name(
+    written: Field<'_>,
+    name: &str,
+    context: &mut Context<'_>,
+) -> Result<(), Diagnostic> {
+    if let Some(own) = written.0
+        && own.text()? != name
+    {
+        context.warn(&own.place, format!("ignored: the command line calls the stack {name}"));
+    }
+    Ok(())
 }
 
 /// Returns the full names of some services, and of the jobs for their hooks.

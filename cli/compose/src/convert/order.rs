@@ -101,6 +101,7 @@ pub(super) fn sorted(
                     place,
                     spec,
                     depends_on,
+                    volume_sources: Vec::new(),
                     restrictions: Default::default(),
                 });
                 written.insert(key);

@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{container_option::volume_name, local_volume::SLOT_SUFFIX};
+use rollout::plan::data::anonymous::VolumeSource;
 
-use super::shared_network::owner_key;
+use super::{scope::project_service_name, shared_network::owner_key};
 use crate::{
     context::{Context, NESTING_MAX},
     diagnostic::Result,
@@ -22,13 +23,17 @@ const LINKS_NETWORK: &str = "bridge-links";
 type LinkAliases = BTreeMap<String, Vec<Node>>;
 
 /// Expresses `links`, shared networks, `volumes_from`, container names and anonymous volumes as dependencies, aliases and
-/// named volumes, so that a project can be converted like a stack.
+/// named volumes, so that a project can be converted like a stack. Returns the sources of `volumes_from` by the key of
+/// each service, because their images may declare further volumes.
 pub(super) fn resolve_references(
     root: &mut Node,
     stack: &str,
     context: &mut Context<'_>,
-) -> Result<()> {
-    let Some(services) = root.get_mut("services").and_then(Node::as_map_mut) else { return Ok(()) };
+) -> Result<BTreeMap<String, Vec<VolumeSource>>> {
+    let mut volume_sources = BTreeMap::new();
+    let Some(services) = root.get_mut("services").and_then(Node::as_map_mut) else {
+        return Ok(volume_sources);
+    };
 
     let has_bridge_links = move_linked_services_off_bridge(services);
 
@@ -48,6 +53,9 @@ pub(super) fn resolve_references(
         if let Some(volumes_from) = service.get("volumes_from") {
             let mounts = own_and_shared_mounts(service, &originals, 0, context)?;
             service.insert("volumes", volumes_from.with(Value::List(mounts)));
+
+            await_volume_sources(service);
+            volume_sources.insert(key.clone(), sources_of(service, &originals, stack));
         }
 
         let mut aliases = link_aliases.remove(key).unwrap_or_default();
@@ -61,7 +69,7 @@ pub(super) fn resolve_references(
     for volume in &new_volumes {
         declare(root, "volumes", volume);
     }
-    Ok(())
+    Ok(volume_sources)
 }
 
 /// Gives the services that are linked on the default bridge a network, because that bridge ends at its node and has no
@@ -179,6 +187,42 @@ fn has_several_replicas(service: &Node) -> bool {
     replicas.number::<u64>().is_ok_and(|count| count > 1)
 }
 
+/// Returns the key and the mode of each item of `volumes_from`.
+fn volumes_from(service: &Node) -> Vec<(&str, &str)> {
+    let items = Field(service.get("volumes_from")).one_or_more().iter().filter_map(Node::as_text);
+    items.map(|item| item.split_once(':').unwrap_or((item, "rw"))).collect()
+}
+
+/// Lets a service start after those whose volumes it has, because their images fill these volumes.
+fn await_volume_sources(service: &mut Node) {
+    let keys = Vec::from_iter(volumes_from(service).into_iter().map(|(key, _)| key.to_owned()));
+
+    for key in keys {
+        let dependencies = section_mut(service, "depends_on");
+        if dependencies.get(&key).is_none() {
+            dependencies.insert(&key, dependencies.with_fields([("condition", "service_started")]));
+        }
+    }
+}
+
+/// Returns the services whose volumes a service has, in the order of their precedence. Its mounts have been resolved,
+/// which rules out a cycle.
+fn sources_of(service: &Node, services: &Mapping, stack: &str) -> Vec<VolumeSource> {
+    let mut sources = Vec::new();
+
+    for (key, mode) in volumes_from(service).into_iter().rev() {
+        let is_read_only = mode == "ro";
+        sources.push(VolumeSource { service: project_service_name(stack, key), is_read_only });
+
+        let Some(owner) = services.get(key) else { continue };
+        for mut indirect in sources_of(owner, services, stack) {
+            indirect.is_read_only |= is_read_only;
+            sources.push(indirect);
+        }
+    }
+    sources
+}
+
 /// Returns the mounts of a service, including the mounts that it gets through `volumes_from`. If several have one
 /// target, the service's own mount wins, and otherwise the mount from the latest item of `volumes_from`. `depth`
 /// counts the items followed so far, to end a cycle.
@@ -223,11 +267,6 @@ fn shared_mounts(
     }
 
     let mut mounts = own_and_shared_mounts(owner, services, depth + 1, context)?;
-    // The item can then only mean the volumes that the owner's image declares, which are unknown here.
-    if mounts.is_empty() {
-        return Err(unsupported());
-    }
-
     if mode == "ro" {
         for mount in &mut mounts {
             mount.insert("read_only", item.with_text("true"));

@@ -97,7 +97,7 @@ fn anonymous_volume_gets_a_name_that_others_can_share() {
 
     let containers = stack.services.iter().map(|service| service.spec.container().unwrap());
     let mounts: Vec<_> = containers.flat_map(|container| &container.mounts).collect();
-    let [of_a, of_b] = mounts[..] else { panic!("each service has one mount: {mounts:?}") };
+    let [of_b, of_a] = mounts[..] else { panic!("each service has one mount: {mounts:?}") };
 
     assert!(of_b.source.starts_with("demo_b_data-"));
     assert_eq!(of_a.source, of_b.source);

@@ -8,8 +8,6 @@ use std::{
 use clap::{Args, ValueEnum};
 use compose::{Dependencies, Stack};
 use protocol::{
-    container_option::volume_name,
-    local_volume::SLOT_SUFFIX,
     swarm::{
         CommandRequest, Project, RemoveVerb, VolumeCopy, command_request::Verb, remove_verb::Scope,
     },
@@ -142,12 +140,9 @@ fn files_for_anonymous_volumes(
             continue;
         }
 
-        let key = &service.key;
+        let owner = service.spec.name().to_owned();
         let Some(container) = service.spec.container_mut() else { continue };
-        container.mounts.retain(|mount| {
-            let anonymous = format!("{}_{}", stack.name, volume_name(key, &mount.target));
-            mount.source.trim_end_matches(SLOT_SUFFIX) == anonymous
-        });
+        container.mounts.retain(|mount| mount.is_anonymous_of(&stack.name, &owner));
     }
     Ok(Some(request::project_from_files(&stack)))
 }

@@ -1,10 +1,11 @@
 //! Finds the copies that `up --renew-anon-volumes` has the leader empty.
 
-use compose::StackService;
+use std::collections::BTreeMap;
+
+use compose::{Stack, StackService};
 use protocol::{
-    container_option::volume_name,
     image_volume::{VolumeOwner, is_generated_name},
-    swarm::LocalVolume,
+    swarm::{LocalVolume, ServiceFacts},
     wire::Service,
 };
 use swarm_client::{Client, Error};
@@ -47,12 +48,29 @@ pub(super) fn of_service(
     copies.iter().filter(is_own).cloned().map(identity).collect()
 }
 
+/// Lists each renewed copy also for the services that have it through `volumes_from`, so that they stop too.
+pub(super) fn add_to_sharers(facts: &mut BTreeMap<String, ServiceFacts>, stack: &Stack) {
+    for sharer in &stack.services {
+        let sources = sharer.volume_sources.iter().filter_map(|source| facts.get(&source.service));
+        let mut shared = Vec::from_iter(sources.flat_map(|source| source.renewed_volumes.clone()));
+
+        shared.retain(|copy| {
+            let mut mounts = sharer.spec.task.iter().flat_map(|task| task.binding_mounts());
+            mounts.any(|mount| mount.first_volume() == copy.name)
+        });
+        if let Some(own) = facts.get_mut(sharer.spec.name()) {
+            own.renewed_volumes.append(&mut shared);
+        }
+    }
+}
+
 /// Whether a volume stands for an anonymous one in the files of a service, in any of its slots.
 fn is_anonymous_in(service: &StackService, stack: &str, volume: &str) -> bool {
-    let mut mounts = service.spec.container().into_iter().flat_map(|container| &container.mounts);
-    mounts.any(|mount| {
-        let first = format!("{stack}_{}", volume_name(&service.key, &mount.target));
-        let slot = volume.strip_prefix(&first).filter(|_| mount.source.starts_with(&first));
+    let mounts = service.spec.container().into_iter().flat_map(|container| &container.mounts);
+    let mut anonymous = mounts.filter(|mount| mount.is_anonymous_of(stack, service.spec.name()));
+
+    anonymous.any(|mount| {
+        let slot = volume.strip_prefix(mount.first_volume());
         slot.is_some_and(|slot| {
             slot.chars().all(|character| character == '-' || character.is_ascii_digit())
         })

@@ -87,6 +87,8 @@ impl FactSources<'_> {
             services.insert(name.to_owned(), facts);
         }
 
+        anonymous_volumes::add_to_sharers(&mut services, self.stack);
+
         let overwrites = self.sent_folders.overwrites.clone();
         Ok(ProjectFacts {
             services,

@@ -1,5 +1,6 @@
 //! Brings what a Compose project has on this machine into the cluster: its images, and the files that it mounts.
 
+mod anonymous_paths;
 mod anonymous_volumes;
 mod builds;
 mod certificates;
@@ -24,6 +25,8 @@ mod sent;
 mod sent_folders;
 mod stale_mounts;
 
+use std::collections::BTreeMap;
+
 use compose::Stack;
 use protocol::{
     finding::Finding,
@@ -33,6 +36,10 @@ use protocol::{
 use rollout::plan::keep_one_writer;
 use swarm_client::{Client, Error, object::service::name};
 
+use self::{
+    anonymous_paths::AnonymousPaths, data_facts::LocalData, facts::FactSources,
+    named_images::Deployed, sent_folders::SentFolders,
+};
 pub(super) use self::{
     builds::ProjectImages,
     certificates::check_served,
@@ -42,9 +49,6 @@ pub(super) use self::{
     origin::{file_key, is_last_checkout},
     pulled::PulledServices,
     run_checkout::check_run_checkout,
-};
-use self::{
-    data_facts::LocalData, facts::FactSources, named_images::Deployed, sent_folders::SentFolders,
 };
 use super::{
     objects,
@@ -95,9 +99,45 @@ pub(super) async fn prepare(
     options: &DeployOptions,
     findings: &mut Vec<Finding>,
 ) -> Result<PreparedProject, Error> {
-    let Some(folder) = stack.project_folder.clone() else {
+    if stack.project_folder.is_none() {
         return prepare_plain_stack(client, stack, running, options, findings).await;
-    };
+    }
+
+    let written = Box::new(stack.clone());
+    let earlier_findings = findings.len();
+    let anonymous = Box::new(AnonymousPaths::new(stack, running, stored, options));
+
+    let assumed = anonymous.assign(&BTreeMap::new());
+    assumed.apply(stack, findings);
+    let mut prepared =
+        Box::pin(prepare_project(client, stack, running, stored, options, findings)).await?;
+
+    // The mounts are planned before the images are built. If these declare other volumes than the last ones, and that
+    // changes a mount, the plan is made again.
+    let images = Box::pin(anonymous.images(client, stack, &prepared.facts)).await?;
+    let assigned = anonymous.assign(&images);
+    if assigned != assumed {
+        *stack = *written;
+        findings.truncate(earlier_findings);
+        assigned.apply(stack, findings);
+        prepared =
+            Box::pin(prepare_project(client, stack, running, stored, options, findings)).await?;
+    }
+
+    Box::pin(anonymous.add_filled_paths(client, stack, &mut prepared.facts)).await?;
+    Ok(prepared)
+}
+
+/// Prepares a project whose anonymous paths have their volumes.
+async fn prepare_project(
+    client: &mut Client,
+    stack: &mut Stack,
+    running: &[Service],
+    stored: &GetStackResponse,
+    options: &DeployOptions,
+    findings: &mut Vec<Finding>,
+) -> Result<PreparedProject, Error> {
+    let folder = stack.project_folder.clone().unwrap_or_default();
 
     let pusher = Pusher::new(client, options.manner.quiet).await?;
     let tasks = objects::tasks(client, running).await?;

@@ -6,6 +6,7 @@ use actors_manager::{
     stacks::logic::data_record::protecting_projects,
 };
 use protocol::{
+    image_volume::{PATHS_MAX, is_usable_path},
     remedy,
     swarm::{
         FindImagesRequest, FindImagesResponse, FindProtectedVolumesRequest,
@@ -70,12 +71,16 @@ impl Projects for LocalVolumeService {
         &self,
         request: Request<LocateImageRequest>,
     ) -> Result<Response<LocateImageResponse>, Status> {
-        let spec = request.into_inner().spec.unwrap_or_default();
+        let LocateImageRequest { spec, mut probed_paths } = request.into_inner();
+        probed_paths.retain(|path| is_usable_path(path));
+        probed_paths.truncate(PATHS_MAX);
+
+        let spec = spec.unwrap_or_default();
         let name_bytes = spec.container().map_or(0, |container| container.image.len());
         check_count(name_bytes, IMAGE_NAME_BYTES_MAX, "bytes of one name")?;
 
         let view = self.control.read().await?;
-        Ok(Response::new(self.node_calls().locate_image(&view, &spec).await))
+        Ok(Response::new(self.node_calls().locate_image(&view, &spec, probed_paths).await))
     }
 
     async fn pull_image(

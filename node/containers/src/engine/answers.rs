@@ -1,7 +1,7 @@
 //! Reads the answers of an engine as plain JSON. bollard's types refuse a whole answer for one field
 //! that they do not expect, even if no code needs it. Here, such a field counts as absent.
 
-use std::{future::ready, io};
+use std::{future::ready, io, pin::pin};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE};
 use bollard::{
@@ -30,6 +30,24 @@ pub(crate) async fn get_unversioned(docker: Docker, target: &str) -> Result<Valu
     let bytes = parts
         .try_fold(Vec::new(), |mut bytes, part| ready(append(&mut bytes, &part).map(|()| bytes)));
     Ok(serde_json::from_slice(&bytes.await?)?)
+}
+
+/// Returns the bytes of an answer, and stops reading once it has `bytes` of them.
+pub(crate) async fn beginning(
+    docker: Docker,
+    target: &str,
+    bytes: usize,
+) -> Result<Vec<u8>, Error> {
+    let target = versioned(&docker, target);
+    let mut parts = pin!(send(docker, Method::GET, &target, None));
+
+    let mut received = Vec::new();
+    while received.len() < bytes
+        && let Some(part) = parts.try_next().await?
+    {
+        received.extend_from_slice(&part);
+    }
+    Ok(received)
 }
 
 /// Like `get`, for an answer that must be a list.

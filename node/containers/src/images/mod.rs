@@ -3,6 +3,7 @@
 
 pub(crate) mod cluster_images;
 pub(crate) mod credentials;
+pub(crate) mod filled_paths;
 pub(crate) mod pull_error;
 pub(crate) mod pull_progress;
 pub(crate) mod pulled_images;

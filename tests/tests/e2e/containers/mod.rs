@@ -14,6 +14,7 @@ mod networks;
 mod paused_backups;
 mod payloads;
 mod project;
+mod project_anonymous;
 mod project_changes;
 mod project_commands;
 mod project_conditions;

@@ -159,14 +159,23 @@ impl<'p> Ownership<'p> {
         // The next `up` would mount these again, also if an earlier command has removed their service.
         let deployed_names = self.removed.iter().map(|service| name(service));
         let mut names = self.removed_in_files.iter().map(|user| user.name).chain(deployed_names);
-        let would_return =
-            names.any(|service| self.project.record.returns_volume_to(service, volume));
+        let would_return = names.any(|service| self.returns_to(service, volume));
 
         // After `up --scale`, a deployed service can have more replicas than the files give it.
         let mut deployed = self.removed.iter().map(|service| VolumeUser::deployed(service));
         let is_of_replica = deployed.any(|user| user.mounts_in_a_slot(volume));
 
         is_in_files || is_of_image || would_return || is_of_replica
+    }
+
+    /// Whether a volume is an anonymous one that a service gets when it is created again.
+    fn returns_to(&self, service: &str, volume: &str) -> bool {
+        let record = &self.project.record;
+        let mut uses = record.uses.iter().filter(|one| one.service == service);
+        let is_anonymous =
+            uses.any(|one| one.location == volume && one.has_name_in_files(&self.project.name));
+
+        is_anonymous || record.returns_volume_to(service, volume)
     }
 
     /// Returns a service that stays, or a container outside the cluster, that uses a copy.

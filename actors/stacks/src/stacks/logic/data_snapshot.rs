@@ -9,13 +9,14 @@ use actors_placement::bindings::{
 };
 use actors_state::store::View;
 use protocol::{
+    local_volume::DOCKER,
     objects::{Service, Task},
     project_path::volume_of,
     swarm::{
-        DeployStackRequest, ImagePaths, ProjectData, ProjectOrigin, ProjectRecord, ServiceImages,
-        VolumeBinding,
+        DeployStackRequest, ImagePaths, LocalVolume, ProjectData, ProjectOrigin, ProjectRecord,
+        ServiceImages, VolumeBinding,
     },
-    wire::ServiceSpec,
+    wire::{ServiceSpec, node_status::State},
     writers::Writer,
 };
 use rollout::{
@@ -30,6 +31,9 @@ pub(super) fn take(view: &View, project: &str) -> DataSnapshot {
 
     let record = view.project_data(project).unwrap_or_default();
     add_bindings(&mut snapshot, view, volumes_in(&record));
+    for volume in record.first_images.keys() {
+        snapshot.anonymous_copies.insert(volume.clone(), copies_in_all_slots(view, volume));
+    }
     snapshot.record = record;
 
     // The names of the volumes of images begin with that of their service.
@@ -197,6 +201,34 @@ fn add_bindings<'v>(
                 .insert(volume.to_owned(), view.node_name(&binding.node_id).to_owned());
         }
     }
+}
+
+/// Returns the bound copies of an anonymous volume whose nodes can empty them now. `first` is its name in the first
+/// slot, and the others have `-2`, `-3` and so on appended.
+fn copies_in_all_slots(view: &View, first: &str) -> Vec<LocalVolume> {
+    let is_of_slot = |volume: &&str| match volume.strip_prefix(first) {
+        Some("") => true,
+        Some(rest) => rest.strip_prefix('-').is_some_and(|slot| slot.parse::<u64>().is_ok()),
+        None => false,
+    };
+    let can_empty = |node_id: &String| {
+        let Some(node) = view.node(&node_id.as_str().into()) else { return false };
+        let is_docker = node.description.as_ref().is_some_and(|found| found.is_engine());
+        node.status.state() == State::Ready && !is_docker
+    };
+
+    let bound = view.states::<VolumeBinding>(first).filter_map(|(key, _)| key.split('/').next());
+    let mut copies = Vec::new();
+    for volume in BTreeSet::from_iter(bound.filter(is_of_slot)) {
+        let node_ids = of_volume(view, volume).map(|(_, binding)| binding.node_id);
+
+        for node_id in BTreeSet::from_iter(node_ids.filter(can_empty)) {
+            let name = volume.to_owned();
+            let executor = DOCKER.to_owned();
+            copies.push(LocalVolume { name, node_id, executor, ..Default::default() });
+        }
+    }
+    copies
 }
 
 /// Returns the bound volumes whose names begin with that of a project.

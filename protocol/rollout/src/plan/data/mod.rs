@@ -1,6 +1,7 @@
 //! Finds the data that a change of specs leaves behind. The leader also keeps a record of that data, and judges by it
 //! (`actors/project-plan/src/data/`).
 
+pub mod anonymous;
 pub mod left;
 mod uses;
 
@@ -8,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
     finding::Finding,
-    swarm::{DataFacts, ImagePaths, ProjectData},
+    swarm::{DataFacts, ImagePaths, LocalVolume, ProjectData},
     wire::ServiceSpec,
 };
 
@@ -31,6 +32,8 @@ pub struct DataSnapshot {
     pub slots: BTreeMap<String, u64>,
     /// The name of the node of each volume that has data.
     pub bound_volumes: BTreeMap<String, String>,
+    /// The copies of each anonymous volume in all slots that a node can empty now, by its name in the first slot.
+    pub anonymous_copies: BTreeMap<String, Vec<LocalVolume>>,
     /// The volumes that stand for sent folders.
     pub sent_volumes: BTreeSet<String>,
     /// The volumes that other projects or services have.

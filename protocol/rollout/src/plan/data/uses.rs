@@ -7,7 +7,7 @@ use std::{
 
 use protocol::{
     image_volume::{VolumeOwner, is_generated_name},
-    local_volume::{SLOT_SUFFIX, is_system_path},
+    local_volume::is_system_path,
     swarm::{DataFacts, DataUse, ImagePaths, ProjectData, Sticky, data_use::Kind},
     wire::{Mount, Service, ServiceSpec, mount::Type},
 };
@@ -65,7 +65,7 @@ impl<'n> ImageVolumeNames<'n> {
 
 /// Returns the volume or the path of a mount. Of the volumes of several slots, the first stands for all.
 pub fn location_of(mount: &Mount) -> &str {
-    mount.source.trim_end_matches(SLOT_SUFFIX)
+    mount.first_volume()
 }
 
 impl<'s> ServiceMounts<'s> {
@@ -106,7 +106,7 @@ impl<'s> ServiceMounts<'s> {
         };
 
         for mount in spec.container().into_iter().flat_map(|container| &container.mounts) {
-            mounts.add_mount(mount, cluster);
+            mounts.add_mount(mount, names, cluster);
         }
 
         // Outside a project, the leader decides whether these volumes are kept.
@@ -119,9 +119,15 @@ impl<'s> ServiceMounts<'s> {
         mounts
     }
 
-    fn add_mount(&mut self, mount: &Mount, cluster: &DataSnapshot) {
+    fn add_mount(&mut self, mount: &Mount, names: &ImageVolumeNames<'_>, cluster: &DataSnapshot) {
+        // The volume of an image stays one when the files begin to declare its path.
+        let is_of_image =
+            mount.is_inherited_by(self.name) && location_of(mount) == names.at(&mount.target);
+
         let kind = if mount.r#type() == Type::Bind {
             Kind::NodePath
+        } else if is_of_image {
+            Kind::ImageVolume
         } else if cluster.sent_volumes.contains(&mount.source) {
             Kind::SentFolder
         } else {

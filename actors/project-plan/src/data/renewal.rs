@@ -1,0 +1,165 @@
+//! Renews an anonymous volume that would hide the files of a new image, as `/node_modules` does.
+//!
+//! Compose gives a service new anonymous volumes after `down` or `rm`. Here they may hold the only copy of some data,
+//! so one is renewed only if the new image has files for it. Its earlier files are set aside.
+
+use protocol::{
+    swarm::{ProjectData, ProjectFacts, VolumeRenewal},
+    wire::ServiceSpec,
+};
+use rollout::{plan::data::DataSnapshot, planner::Running};
+
+/// Returns the copies to empty before a service starts. Only a service that is created again has any.
+pub fn renewal_of(
+    spec: &ServiceSpec,
+    facts: &ProjectFacts,
+    running: &Running,
+    cluster: &DataSnapshot,
+) -> Option<VolumeRenewal> {
+    let service = spec.name();
+    let filled_paths = &facts.services.get(service)?.filled_paths;
+    if filled_paths.is_empty() || with_containers(running).any(|other| other.name() == service) {
+        return None;
+    }
+
+    let image = facts.data.as_ref().and_then(|data| data.images.get(service));
+    let mut volumes = Vec::new();
+    for mount in spec.mounts_of_earlier_image(&cluster.record) {
+        let volume = mount.first_volume();
+        let is_declared = image.is_some_and(|image| image.declares(&mount.target));
+        let is_in_use = cluster.foreign_volumes.contains(volume)
+            || with_containers(running).any(|other| mounts_volume(other, volume));
+
+        if filled_paths.contains(&mount.target) && !is_declared && !is_in_use {
+            volumes.extend(cluster.anonymous_copies.get(volume).into_iter().flatten().cloned());
+        }
+    }
+    (!volumes.is_empty()).then(|| VolumeRenewal { service: service.to_owned(), volumes })
+}
+
+/// Records the image that fills each anonymous volume which is new, or among the `renewals`.
+pub fn record_first_images(
+    record: &mut ProjectData,
+    wanted: &[&ServiceSpec],
+    renewals: &[VolumeRenewal],
+    cluster: &DataSnapshot,
+) {
+    let is_renewed = |volume: &str| {
+        renewals.iter().flat_map(|renewal| &renewal.volumes).any(|copy| copy.name == volume)
+    };
+
+    for spec in wanted.iter().filter(|spec| !spec.is_placeholder()) {
+        for (volume, image) in images_by_volume(spec) {
+            let is_empty = !cluster.bound_volumes.contains_key(&volume) || is_renewed(&volume);
+            if is_empty || !record.first_images.contains_key(&volume) {
+                record.first_images.insert(volume, image);
+            }
+        }
+    }
+}
+
+/// Takes the deployed image for the first one where none is recorded, and forgets the volumes that are no longer used.
+pub(super) fn complete_first_images(record: &mut ProjectData, running: &Running) {
+    for (volume, image) in with_containers(running).flat_map(images_by_volume) {
+        record.first_images.entry(volume).or_insert(image);
+    }
+
+    let uses = &record.uses;
+    record.first_images.retain(|volume, _| uses.iter().any(|one| one.location == *volume));
+}
+
+fn images_by_volume(spec: &ServiceSpec) -> Vec<(String, String)> {
+    let Some(container) = spec.container() else { return Vec::new() };
+    let written = spec.mounts_named_by_files().into_iter().filter(|mount| !mount.readonly);
+
+    written.map(|mount| (mount.first_volume().to_owned(), container.image.clone())).collect()
+}
+
+/// Returns the deployed specs, except the placeholders that runs have left.
+fn with_containers(running: &Running) -> impl Iterator<Item = &ServiceSpec> {
+    let specs = running.values().filter_map(|service| service.spec.as_ref());
+    specs.filter(|spec| !spec.is_placeholder())
+}
+
+fn mounts_volume(spec: &ServiceSpec, volume: &str) -> bool {
+    let mut mounts = spec.task.iter().flat_map(|task| task.binding_mounts());
+    mounts.any(|mount| mount.first_volume() == volume)
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{
+        anonymous_volume::name_in_files,
+        swarm::{ImagePaths, LocalVolume, ServiceFacts},
+        wire::{ContainerSpec, Mount, Service, task_spec::Runtime},
+    };
+
+    use super::*;
+
+    const PATH: &str = "/node_modules";
+
+    fn web(image: &str) -> ServiceSpec {
+        let volume = name_in_files("shop", "web", PATH);
+        let mounts = vec![Mount::of_project_volume("shop", &volume, PATH)];
+        let container = ContainerSpec { image: image.into(), mounts, ..Default::default() };
+
+        let mut spec = ServiceSpec::default();
+        spec.annotations.get_or_insert_default().name = "shop_web".into();
+        spec.task.get_or_insert_default().runtime = Some(Runtime::Container(container));
+        spec.edit_facts(|facts| facts.project = "shop".into());
+        spec
+    }
+
+    /// Returns a cluster in which `app:1` has filled the volume.
+    fn cluster() -> DataSnapshot {
+        let volume = name_in_files("shop", "web", PATH);
+        let mut cluster = DataSnapshot::default();
+        cluster.record.first_images.insert(volume.clone(), "app:1".into());
+        cluster.bound_volumes.insert(volume.clone(), "m1".into());
+
+        let copy = LocalVolume { name: volume.clone(), ..Default::default() };
+        cluster.anonymous_copies.insert(volume, vec![copy]);
+        cluster
+    }
+
+    fn is_renewed(image: &str, filled: &str, running: &Running, cluster: &DataSnapshot) -> bool {
+        let of_web = ServiceFacts { filled_paths: vec![filled.into()], ..Default::default() };
+        let services = [("shop_web".to_owned(), of_web)].into();
+        let facts = ProjectFacts { services, ..Default::default() };
+
+        renewal_of(&web(image), &facts, running, cluster).is_some()
+    }
+
+    #[test]
+    fn volume_is_renewed_only_for_another_image_with_files() {
+        assert!(is_renewed("app:2", PATH, &Running::new(), &cluster()));
+        assert!(!is_renewed("app:1", PATH, &Running::new(), &cluster()));
+        assert!(!is_renewed("app:2", "/other", &Running::new(), &cluster()));
+    }
+
+    #[test]
+    fn deployed_service_keeps_its_volume() {
+        let deployed = Service { spec: Some(web("app:1")), ..Default::default() };
+        let running = Running::from([("shop_web".to_owned(), deployed)]);
+
+        assert!(!is_renewed("app:2", PATH, &running, &cluster()));
+    }
+
+    #[test]
+    fn path_that_the_image_has_declared_keeps_its_volume() {
+        let mut cluster = cluster();
+        cluster.record.images.insert("shop_web".into(), ImagePaths { paths: vec![PATH.into()] });
+
+        assert!(!is_renewed("app:2", PATH, &Running::new(), &cluster));
+    }
+
+    #[test]
+    fn update_does_not_change_the_first_image() {
+        let cluster = cluster();
+        let mut record = cluster.record.clone();
+
+        record_first_images(&mut record, &[&web("app:2")], &[], &cluster);
+
+        assert_eq!(record, cluster.record);
+    }
+}

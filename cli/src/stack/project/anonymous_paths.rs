@@ -1,0 +1,174 @@
+//! Gives the anonymous paths of a project their volumes, and finds out what that needs to know about images.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use compose::Stack;
+use protocol::{
+    cluster_image,
+    finding::Finding,
+    swarm::{GetStackResponse, ImagePaths, ProjectData, ProjectFacts},
+    wire::{Service, ServiceSpec},
+};
+use rollout::{
+    compare::named_image,
+    plan::data::anonymous::{KnownVolumes, WrittenService, assign},
+    planner::Running,
+};
+use swarm_client::{
+    Client, Error,
+    object::{service::name, task::image},
+};
+
+use super::local_engine;
+use crate::{
+    new_images::{self, PullManner},
+    stack::options::DeployOptions,
+};
+
+/// The services of a project as its files describe them, and what the cluster has of them.
+pub(super) struct AnonymousPaths<'p> {
+    project: String,
+    /// The selected services, followed by the others.
+    written: Vec<WrittenService>,
+    record: ProjectData,
+    running: Running,
+    options: &'p DeployOptions,
+}
+
+/// The services with their volumes.
+#[derive(PartialEq)]
+pub(super) struct AssignedVolumes {
+    services: Vec<WrittenService>,
+    findings: Vec<Finding>,
+}
+
+impl AssignedVolumes {
+    /// Gives the services of a stack these specs. It must be the stack from which they were made.
+    pub(super) fn apply(&self, stack: &mut Stack, findings: &mut Vec<Finding>) {
+        let services = stack.services.iter_mut().chain(&mut stack.unselected);
+        for (service, assigned) in services.zip(&self.services) {
+            service.spec.clone_from(&assigned.spec);
+        }
+        findings.extend(self.findings.iter().cloned());
+    }
+}
+
+impl<'p> AnonymousPaths<'p> {
+    pub(super) fn new(
+        stack: &Stack,
+        running: &[Service],
+        stored: &GetStackResponse,
+        options: &'p DeployOptions,
+    ) -> Self {
+        let mut written = Vec::new();
+        for service in stack.services.iter().chain(&stack.unselected) {
+            written.push(WrittenService {
+                key: service.key.clone(),
+                spec: service.spec.clone(),
+                sources: service.volume_sources.clone(),
+                is_recreated: options.recreated.contains(service.spec.name()),
+            });
+        }
+
+        Self {
+            project: stack.name.clone(),
+            written,
+            record: stored.data.as_deref().cloned().unwrap_or_default(),
+            running: running.iter().map(|one| (name(one).to_owned(), one.clone())).collect(),
+            options,
+        }
+    }
+
+    /// Decides the volumes, given what the new `images` of some services declare.
+    pub(super) fn assign(&self, images: &BTreeMap<String, ImagePaths>) -> AssignedVolumes {
+        let Self { project, record, running, .. } = self;
+        let mut services = self.written.clone();
+
+        let findings = assign(&mut services, KnownVolumes { project, record, running, images });
+        AssignedVolumes { services, findings }
+    }
+
+    /// Returns what the images of a prepared stack declare. Where `volumes_from` needs that and this machine cannot
+    /// tell, a node is asked.
+    pub(super) async fn images(
+        &self,
+        client: &Client,
+        stack: &Stack,
+        facts: &ProjectFacts,
+    ) -> Result<BTreeMap<String, ImagePaths>, Error> {
+        let mut images = facts.data.as_ref().map(|data| data.images.clone()).unwrap_or_default();
+        if self.options.manner.dry_run {
+            return Ok(images);
+        }
+
+        for source in self.written.iter().flat_map(|service| &service.sources) {
+            let Some(service) = stack.service(&source.service) else { continue };
+            if images.contains_key(&source.service) {
+                continue;
+            }
+
+            let spec = started(&service.spec);
+            let declared = new_images::declared_volumes(client, &spec, self.pull_manner()).await?;
+            images.extend(declared.map(|paths| (source.service.clone(), paths)));
+        }
+        Ok(images)
+    }
+
+    /// Tells the leader for which anonymous volumes of a removed service its new image has files.
+    pub(super) async fn add_filled_paths(
+        &self,
+        client: &Client,
+        stack: &Stack,
+        facts: &mut ProjectFacts,
+    ) -> Result<(), Error> {
+        for spec in stack.services.iter().map(|service| &service.spec) {
+            let deployed = self.running.get(spec.name()).and_then(|service| service.spec.as_ref());
+            if self.options.is_for_run || deployed.is_some_and(|spec| !spec.is_placeholder()) {
+                continue;
+            }
+
+            let mounts = spec.mounts_of_earlier_image(&self.record);
+            let paths = Vec::from_iter(mounts.iter().map(|mount| mount.target.clone()));
+            if !paths.is_empty()
+                && let Some(of_service) = facts.services.get_mut(spec.name())
+            {
+                of_service.filled_paths = self.filled_paths(client, stack, spec, paths).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn filled_paths(
+        &self,
+        client: &Client,
+        stack: &Stack,
+        spec: &ServiceSpec,
+        paths: Vec<String>,
+    ) -> Result<Vec<String>, Error> {
+        // An image of the cluster comes from this machine, and reaches a node only with a task.
+        if image(spec.task.as_ref()).starts_with(cluster_image::PREFIX) {
+            let built = stack.builds.get(spec.name()).map(|build| &build.value.image);
+            let Some(local_name) = built.or(named_image(spec)) else { return Ok(Vec::new()) };
+            return Ok(local_engine::filled_paths(local_name, paths).await);
+        }
+
+        if self.options.manner.dry_run {
+            return Ok(Vec::new());
+        }
+        new_images::filled_paths(client, &started(spec), paths, self.pull_manner()).await
+    }
+
+    fn pull_manner(&self) -> PullManner {
+        let manner = self.options.manner;
+        let limit = manner.wait_unless_detached().unwrap_or(Duration::MAX);
+
+        PullManner { limit, is_quiet: manner.quiet }
+    }
+}
+
+/// Returns a spec as it will run. No node is asked about the image of a stopped service.
+fn started(spec: &ServiceSpec) -> Box<ServiceSpec> {
+    let mut started = Box::new(spec.clone());
+    started.start();
+    started
+}

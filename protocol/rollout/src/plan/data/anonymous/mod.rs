@@ -1,0 +1,244 @@
+//! Decides which volume each anonymous path of a project gets. Such a volume belongs to a container and its successors,
+//! whether the files or the image declare it. The two kinds have different names, so a path that changes its kind keeps
+//! the name that it has had.
+
+mod sharing;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, path::Path};
+
+use protocol::{
+    container_option::Instruction,
+    finding::Finding,
+    image_volume::VolumeOwner,
+    local_volume::SLOT_SUFFIX,
+    swarm::{ImagePaths, ProjectData, Sticky, data_use::Kind},
+    wire::{Mount, Service, ServiceSpec, service_spec::Mode},
+};
+
+use super::normalized;
+use crate::{object::service::name, planner::Running};
+
+/// An item of `volumes_from`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VolumeSource {
+    /// The full name of the service.
+    pub service: String,
+    pub is_read_only: bool,
+}
+
+/// A service or a hook as the files describe it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct WrittenService {
+    /// Its key under `services`.
+    pub key: String,
+    pub spec: ServiceSpec,
+    /// The services whose volumes it has, also indirectly. The first one with a volume at a path wins.
+    pub sources: Vec<VolumeSource>,
+    /// Whether the command replaces its containers in any case.
+    pub is_recreated: bool,
+}
+
+/// What is known about the volumes that a project has, and about its new images.
+#[derive(Clone, Copy)]
+pub struct KnownVolumes<'k> {
+    pub project: &'k str,
+    pub record: &'k ProjectData,
+    pub running: &'k Running,
+    /// By the name of the service. An unknown image is taken to declare the same as the last one.
+    pub images: &'k BTreeMap<String, ImagePaths>,
+}
+
+/// The anonymous volume that the first slot of a service has had at a path.
+struct EarlierVolume {
+    name: String,
+    /// Whether the container gets it only through a mount in its spec.
+    needs_mount: bool,
+}
+
+/// Gives the services the mounts with which their anonymous paths keep their data, and those that `volumes_from` takes
+/// from images. The findings name the volumes that a deployed service does not get.
+pub fn assign(services: &mut [WrittenService], known: KnownVolumes<'_>) -> Vec<Finding> {
+    for index in 0..services.len() {
+        if services[index].spec.hook_owner().is_none() {
+            keep_earlier_volumes(services, index, known);
+        }
+    }
+    sharing::share_image_volumes(services, known)
+}
+
+fn keep_earlier_volumes(services: &mut [WrittenService], index: usize, known: KnownVolumes<'_>) {
+    let service = services[index].spec.name().to_owned();
+
+    for (path, earlier) in known.earlier_volumes(&service) {
+        let spec = &services[index].spec;
+        let is_declared = known.declares(&service, &path);
+
+        match mount_at(spec, &path).cloned() {
+            Some(written) if written.is_named_by_files(known.project, &service) => {
+                // The volumes that an image gives to several slots or nodes have no name in common.
+                let has_many = written.is_per_slot() || is_global(spec);
+                let is_left_to_image = has_many && is_declared && keeps_image_volumes(spec);
+
+                if written.first_volume() != earlier.name {
+                    rename(services, &written, &earlier.name, &service, known.project);
+                    if is_left_to_image {
+                        unmount(&mut services[index].spec, &written.target);
+                    }
+                }
+            }
+            None if earlier.needs_mount && is_declared => {
+                let mount = own_mount(spec, &earlier.name, &path, known.project);
+                add_mount(services, &service, &mount, known.project);
+            }
+            // The plan of the data judges any other change.
+            Some(_) | None => {}
+        }
+    }
+}
+
+impl KnownVolumes<'_> {
+    /// Returns what the image that a service is about to get declares.
+    fn image(&self, service: &str) -> Option<&ImagePaths> {
+        self.images.get(service).or(self.record.images.get(service))
+    }
+
+    fn declares(&self, service: &str, path: &str) -> bool {
+        self.image(service).is_some_and(|image| image.declares(path))
+    }
+
+    /// Returns the anonymous volumes of a service, by their paths. A deployed spec has precedence over the record.
+    fn earlier_volumes(&self, service: &str) -> BTreeMap<String, EarlierVolume> {
+        let Some(deployed) = self.running.get(service) else {
+            return self.recorded_volumes(service);
+        };
+        let mut volumes = BTreeMap::new();
+
+        for path in self.record.images.get(service).into_iter().flat_map(|image| &image.paths) {
+            if let Some(name) = self.image_volume(deployed, path) {
+                volumes.insert(normal(path), EarlierVolume { name, needs_mount: false });
+            }
+        }
+
+        for mount in deployed.spec.iter().flat_map(mounts) {
+            if mount.is_anonymous_of(self.project, service) {
+                let name = mount.first_volume().to_owned();
+                volumes.insert(normal(&mount.target), EarlierVolume { name, needs_mount: true });
+            }
+        }
+        volumes
+    }
+
+    fn recorded_volumes(&self, service: &str) -> BTreeMap<String, EarlierVolume> {
+        let mut volumes = BTreeMap::new();
+
+        for one in self.record.uses.iter().filter(|one| one.service == service) {
+            if one.is_anonymous(self.project) {
+                let name = one.location.clone();
+                let needs_mount = one.kind() != Kind::ImageVolume;
+                volumes.insert(one.target.clone(), EarlierVolume { name, needs_mount });
+            }
+        }
+        volumes
+    }
+
+    /// Returns the volume that a deployed service has at a path if its image declares that path; `None` if its spec
+    /// mounts something there, or does not keep such volumes.
+    fn image_volume(&self, deployed: &Service, path: &str) -> Option<String> {
+        let spec = deployed.spec.as_ref()?;
+        if !keeps_image_volumes(spec) || mount_at(spec, path).is_some() {
+            return None;
+        }
+
+        let service = name(deployed);
+        let first_slot = if is_global(spec) { 0 } else { 1 };
+        let recorded = self.record.image_uses(service).find(|one| one.target == normal(path));
+
+        Some(match recorded {
+            Some(one) => one.location.clone(),
+            None => VolumeOwner::new(service, first_slot, &deployed.id).volume_at(path),
+        })
+    }
+}
+
+/// Gives the `written` volume of `owner` its earlier name, also in the hooks and the services that share it.
+fn rename(
+    services: &mut [WrittenService],
+    written: &Mount,
+    earlier_name: &str,
+    owner: &str,
+    project: &str,
+) {
+    for service in services {
+        let is_owner = service.spec.name() == owner;
+        let Some(container) = service.spec.container_mut() else { continue };
+
+        for mount in container.mounts.iter_mut().filter(|mount| mount.source == written.source) {
+            let suffix = if is_owner && mount.is_per_slot() { SLOT_SUFFIX } else { "" };
+            mount.source = format!("{earlier_name}{suffix}");
+            mount.mark_as_anonymous(project, owner);
+        }
+    }
+}
+
+fn unmount(spec: &mut ServiceSpec, target: &str) {
+    if let Some(container) = spec.container_mut() {
+        container.mounts.retain(|mount| mount.target != target);
+    }
+}
+
+/// Returns the mount of an anonymous volume of a service. `volume` is its name in the first slot.
+fn own_mount(spec: &ServiceSpec, volume: &str, path: &str, project: &str) -> Mount {
+    let has_several_replicas = spec.replicas().is_some_and(|replicas| replicas > 1);
+    let suffix = if has_several_replicas { SLOT_SUFFIX } else { "" };
+
+    let mut mount = Mount::of_project_volume(project, &format!("{volume}{suffix}"), &normal(path));
+    mount.mark_as_anonymous(project, spec.name());
+    mount
+}
+
+/// Adds a mount to a service and its hooks, with the settings that the files would imply if they had that mount.
+fn add_mount(services: &mut [WrittenService], service: &str, mount: &Mount, project: &str) {
+    for WrittenService { spec, .. } in services {
+        // A hook runs once, and does not reach the volume of each replica.
+        let is_hook = spec.hook_owner() == Some(service) && !mount.is_per_slot();
+        if spec.name() != service && !is_hook {
+            continue;
+        }
+
+        let is_global = is_global(spec);
+        let task = spec.task.get_or_insert_default();
+        let stays_with_volumes = !is_global && task.sticky() == Sticky::Default;
+        if stays_with_volumes {
+            task.placement.get_or_insert_default().set_sticky(Sticky::Require);
+        }
+
+        let Some(container) = task.container_mut() else { continue };
+        container.mounts.push(mount.clone());
+        if stays_with_volumes {
+            let sharing = Instruction::ShareVolumes { stack: project };
+            container.add_instruction(sharing).expect("the name of a project is valid");
+        }
+    }
+}
+
+fn mounts(spec: &ServiceSpec) -> &[Mount] {
+    spec.container().map_or(&[], |container| &container.mounts)
+}
+
+fn mount_at<'s>(spec: &'s ServiceSpec, path: &str) -> Option<&'s Mount> {
+    mounts(spec).iter().find(|mount| Path::new(&mount.target) == Path::new(path))
+}
+
+fn normal(path: &str) -> String {
+    normalized(Path::new(path))
+}
+
+fn is_global(spec: &ServiceSpec) -> bool {
+    matches!(spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)))
+}
+
+fn keeps_image_volumes(spec: &ServiceSpec) -> bool {
+    spec.task.as_ref().is_some_and(|task| task.instructions().keeps_image_volumes())
+}

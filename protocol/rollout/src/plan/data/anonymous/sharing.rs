@@ -1,0 +1,134 @@
+//! Gives a service with `volumes_from` the volumes that the images of its sources declare.
+
+use protocol::{
+    anonymous_volume::name_in_files,
+    finding::{Finding, FindingCode},
+    wire::Mount,
+};
+
+use super::{
+    KnownVolumes, VolumeSource, WrittenService, add_mount, mount_at, mounts, normal, own_mount,
+};
+
+/// A path that the image of a source declares, and at which the sharing service mounts nothing.
+struct SharedPath<'p> {
+    sharer: &'p WrittenService,
+    owner: &'p WrittenService,
+    path: &'p str,
+}
+
+/// Adds the mounts, and returns a finding for each one that a deployed service does not get.
+pub(super) fn share_image_volumes(
+    services: &mut [WrittenService],
+    known: KnownVolumes<'_>,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+
+    for sharer in 0..services.len() {
+        for source in services[sharer].sources.clone() {
+            findings.extend(share_from(services, sharer, &source, known));
+        }
+    }
+    findings
+}
+
+fn share_from(
+    services: &mut [WrittenService],
+    sharer: usize,
+    source: &VolumeSource,
+    known: KnownVolumes<'_>,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let sharer_name = services[sharer].spec.name().to_owned();
+    let Some(owner) = services.iter().position(|one| one.spec.name() == source.service) else {
+        return findings;
+    };
+
+    for path in known.image(&source.service).into_iter().flat_map(|image| &image.paths) {
+        // The files have shared what they mount at the path.
+        let is_covered = mount_at(&services[owner].spec, path)
+            .is_some_and(|mount| !mount.is_anonymous_of(known.project, &source.service));
+        if is_covered || mount_at(&services[sharer].spec, path).is_some() {
+            continue;
+        }
+
+        let shared = SharedPath { sharer: &services[sharer], owner: &services[owner], path };
+        if let Some(obstacle) = shared.obstacle(known) {
+            findings.push(obstacle);
+            continue;
+        }
+
+        let mut mount = provide_volume(services, owner, path, known);
+        mount.readonly |= source.is_read_only;
+        add_mount(services, &sharer_name, &mount, known.project);
+    }
+    findings
+}
+
+/// Returns a mount of the volume that the image of a service declares at a path. The name of a new one would contain
+/// an ID that the service does not have yet, so the service gets it as if its files declared it.
+fn provide_volume(
+    services: &mut [WrittenService],
+    owner: usize,
+    path: &str,
+    known: KnownVolumes<'_>,
+) -> Mount {
+    let WrittenService { key, spec, .. } = &services[owner];
+    let name = spec.name().to_owned();
+    if let Some(mount) = mount_at(spec, path) {
+        return mount.clone();
+    }
+
+    let existing = match known.running.get(&name) {
+        Some(deployed) => known.image_volume(deployed, path),
+        None => known.recorded_volumes(&name).remove(&normal(path)).map(|volume| volume.name),
+    };
+    if let Some(volume) = existing {
+        return Mount::of_project_volume(known.project, &volume, &normal(path));
+    }
+
+    let mount = own_mount(spec, &name_in_files(known.project, key, path), path, known.project);
+    add_mount(services, &name, &mount, known.project);
+    mount
+}
+
+impl SharedPath<'_> {
+    /// Says why the sharing service stays without the volume.
+    fn obstacle(&self, known: KnownVolumes<'_>) -> Option<Finding> {
+        let sharer = self.sharer.spec.name();
+        let remedy = if known.earlier_volumes(sharer).contains_key(&normal(self.path)) {
+            "it has data of its own there; to share the path, mount one named volume in both"
+        } else if self.was_deployed_without(known) && !self.sharer.is_recreated {
+            "to mount it, deploy the service once with --force-recreate"
+        } else {
+            return None;
+        };
+
+        let statement = format!(
+            "lacks the volume that the image of {} declares at {}",
+            self.owner.spec.name(),
+            self.path
+        );
+        Some(FindingCode::UnlikeCompose.of_service(sharer, statement).with_remedy(remedy))
+    }
+
+    /// Whether the service runs with the other volumes of its source, but not with this one, as release 0.6 has
+    /// deployed it. An upgrade must not replace its containers.
+    fn was_deployed_without(&self, known: KnownVolumes<'_>) -> bool {
+        let deployed = known.running.get(self.sharer.spec.name());
+        let Some(deployed) = deployed.and_then(|service| service.spec.as_ref()) else {
+            return false;
+        };
+
+        let last_image = known.record.images.get(self.owner.spec.name());
+        let is_old_path = last_image.is_some_and(|image| image.declares(self.path));
+        let has_other_volumes = mounts(&self.owner.spec)
+            .iter()
+            .any(|mount| mount_at(deployed, &mount.target).is_some());
+
+        is_old_path
+            && has_other_volumes
+            && !deployed.is_placeholder()
+            && mount_at(deployed, self.path).is_none()
+    }
+}
