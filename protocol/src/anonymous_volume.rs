@@ -31,6 +31,16 @@ pub fn name_in_files(project: &str, key: &str, target: &str) -> String {
     format!("{project}_{}", volume_name(key, target))
 }
 
+/// Whether a volume is the anonymous one of any replica. That of the first replica is `first`, and the others have `-2`,
+/// `-3` and so on appended.
+pub fn is_in_series(first: &str, volume: &str) -> bool {
+    match volume.strip_prefix(first) {
+        Some("") => true,
+        Some(rest) => rest.strip_prefix('-').is_some_and(|slot| slot.parse::<u64>().is_ok()),
+        None => false,
+    }
+}
+
 /// Whether a volume has the name that [`name_in_files`] gives to a service with this full name.
 fn has_name_in_files(project: &str, service: &str, target: &str, volume: &str) -> bool {
     let ending_bytes = volume_name("", target).len();
@@ -209,10 +219,19 @@ mod tests {
     }
 
     #[test]
+    fn only_a_number_continues_the_series_of_a_volume() {
+        for (volume, expected) in [("a", true), ("a-2", true), ("a-", false), ("a.before-1", false)]
+        {
+            assert_eq!(is_in_series("a", volume), expected, "{volume}");
+        }
+    }
+
+    #[test]
     fn archive_of_folders_has_no_files() {
         let folder = empty_entry(b'5');
 
         assert!(!has_files(&[]));
+        assert!(!has_files(&[b'5'; TAR_BLOCK_BYTES]));
         assert!(!has_files(&[folder.clone(), vec![0; TAR_BLOCK_BYTES]].concat()));
         assert!(has_files(&[folder, empty_entry(b'0')].concat()));
     }

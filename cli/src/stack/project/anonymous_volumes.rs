@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use compose::{Stack, StackService};
 use protocol::{
+    anonymous_volume::is_in_series,
     image_volume::{VolumeOwner, is_generated_name},
     swarm::{LocalVolume, ServiceFacts},
     wire::Service,
@@ -69,12 +70,7 @@ fn is_anonymous_in(service: &StackService, stack: &str, volume: &str) -> bool {
     let mounts = service.spec.container().into_iter().flat_map(|container| &container.mounts);
     let mut anonymous = mounts.filter(|mount| mount.is_anonymous_of(stack, service.spec.name()));
 
-    anonymous.any(|mount| {
-        let slot = volume.strip_prefix(mount.first_volume());
-        slot.is_some_and(|slot| {
-            slot.chars().all(|character| character == '-' || character.is_ascii_digit())
-        })
-    })
+    anonymous.any(|mount| is_in_series(mount.first_volume(), volume))
 }
 
 /// Whether a volume is one that the image of a service declares. For a service that is not deployed, the leader picks

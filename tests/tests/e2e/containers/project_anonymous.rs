@@ -75,5 +75,6 @@ fn volumes_from_shares_the_volume_of_an_image() {
 
     assert_eq!(machine.shell("backup", "cat /state/rows"), "row");
     assert_has(&machine.run("run --rm -T backup cat /state/rows"), "row");
-    machine.run("run --rm -T db test ! -e /state/rows");
+    let error = machine.try_run("run --rm -T db cat /state/rows").expect_err("its volume is new");
+    assert_has(&error, "No such file");
 }

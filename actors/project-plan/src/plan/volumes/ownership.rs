@@ -1,6 +1,7 @@
 //! Decides whether a volume belongs to the removed services alone.
 
 use protocol::{
+    anonymous_volume::is_in_series,
     finding::{Finding, FindingCode},
     image_volume::VolumeOwner,
     local_volume::SLOT_SUFFIX,
@@ -47,16 +48,10 @@ impl<'p> VolumeUser<'p> {
         self.sources.contains(&volume) || self.mounts_in_a_slot(volume)
     }
 
-    /// Whether a volume is the anonymous one of a replica. That of the first replica is `NAME`, and the others are
-    /// `NAME-2`, `NAME-3` and so on.
+    /// Whether a volume is the anonymous one of a replica.
     fn mounts_in_a_slot(&self, volume: &str) -> bool {
-        let is_of_series = |first: &str| match volume.strip_prefix(first) {
-            Some("") => true,
-            Some(rest) => rest.strip_prefix('-').is_some_and(|slot| slot.parse::<u64>().is_ok()),
-            None => false,
-        };
-
-        self.sources.iter().filter_map(|source| source.strip_suffix(SLOT_SUFFIX)).any(is_of_series)
+        let mut firsts = self.sources.iter().filter_map(|source| source.strip_suffix(SLOT_SUFFIX));
+        firsts.any(|first| is_in_series(first, volume))
     }
 }
 

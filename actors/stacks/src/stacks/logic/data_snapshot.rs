@@ -9,6 +9,7 @@ use actors_placement::bindings::{
 };
 use actors_state::store::View;
 use protocol::{
+    anonymous_volume::is_in_series,
     local_volume::DOCKER,
     objects::{Service, Task},
     project_path::volume_of,
@@ -204,13 +205,8 @@ fn add_bindings<'v>(
 }
 
 /// Returns the bound copies of an anonymous volume whose nodes can empty them now. `first` is its name in the first
-/// slot, and the others have `-2`, `-3` and so on appended.
+/// slot.
 fn copies_in_all_slots(view: &View, first: &str) -> Vec<LocalVolume> {
-    let is_of_slot = |volume: &&str| match volume.strip_prefix(first) {
-        Some("") => true,
-        Some(rest) => rest.strip_prefix('-').is_some_and(|slot| slot.parse::<u64>().is_ok()),
-        None => false,
-    };
     let can_empty = |node_id: &String| {
         let Some(node) = view.node(&node_id.as_str().into()) else { return false };
         let is_docker = node.description.as_ref().is_some_and(|found| found.is_engine());
@@ -219,7 +215,7 @@ fn copies_in_all_slots(view: &View, first: &str) -> Vec<LocalVolume> {
 
     let bound = view.states::<VolumeBinding>(first).filter_map(|(key, _)| key.split('/').next());
     let mut copies = Vec::new();
-    for volume in BTreeSet::from_iter(bound.filter(is_of_slot)) {
+    for volume in BTreeSet::from_iter(bound.filter(|volume| is_in_series(first, volume))) {
         let node_ids = of_volume(view, volume).map(|(_, binding)| binding.node_id);
 
         for node_id in BTreeSet::from_iter(node_ids.filter(can_empty)) {
