@@ -93,7 +93,16 @@ impl Overrides {
         };
         let name = project.and_then(Project::name).unwrap_or("run");
         let loaded = compose::load_as_compose(&options, Some(name), &reader)?;
-        Ok(compose::convert(loaded, name)?.services.remove(0).spec)
+        let mut spec = compose::convert(loaded, name)?.services.remove(0).spec;
+
+        // The conversion has named the anonymous volumes, so that all runs would share them.
+        let service = spec.name().to_owned();
+        for mount in spec.container_mut().into_iter().flat_map(|container| &mut container.mounts) {
+            if mount.is_anonymous_of(name, &service) {
+                mount.make_temporary();
+            }
+        }
+        Ok(spec)
     }
 
     fn as_file(&self, project: Option<&Project<'_>>) -> Value {
