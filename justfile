@@ -192,10 +192,10 @@ apps names='patroni redis rabbitmq wordpress galera mongo nats':
 data-models sequences='100000':
     SWARM_MODEL_SEQUENCES={{quote(sequences)}} cargo test --profile soak -p actors-stacks -p node-containers --lib no_sequence_
 
-# Random steps through Docker Compose and swarmctl: `just compare 30`. Needs root, Docker and SWARM_TEST_COMPOSE=PROGRAM.
-compare minutes seed='':
+# Random sequences through Docker Compose and swarmctl: `just compare 300`, or `just compare 1 SEED`. Needs root, Docker and SWARM_TEST_COMPOSE=PROGRAM.
+compare sequences seed='':
     test -x "$SWARM_TEST_COMPOSE"
-    SWARM_COMPARE_MINUTES={{quote(minutes)}} SWARM_COMPARE_SEED={{quote(seed)}} {{engine_tests}} comparison::project_behaves -- --include-ignored --nocapture
+    SWARM_COMPARE_SEQUENCES={{quote(sequences)}} SWARM_COMPARE_SEED={{quote(seed)}} {{engine_tests}} comparison::project_behaves -- --include-ignored --nocapture
 
 # The cases after Compose's own tests, on the engine of Debian unstable: `just compare-cases hook_`. Needs root and SWARM_TEST_COMPOSE.
 compare-cases names='all' tests='selected_':
@@ -207,11 +207,6 @@ compare-cases names='all' tests='selected_':
     export SWARM_TEST_DOCKERD=${SWARM_TEST_DOCKERD:-$folder/bin/dockerd}
     export SWARM_TEST_BUILDX=${SWARM_TEST_BUILDX:-$folder/bin/docker-buildx}
     SWARM_COMPOSE_SUITE={{quote(names)}} {{engine_tests}} compose_cases::{{quote(tests)}} -- --include-ignored --nocapture
-
-# The steps that a failed comparison has printed: `just compare-replay 'Context Write EditApp'`.
-compare-replay steps:
-    test -x "$SWARM_TEST_COMPOSE"
-    SWARM_COMPARE_STEPS={{quote(steps)}} {{engine_tests}} comparison::project_behaves -- --include-ignored --nocapture
 
 # The steps that a failed drill has printed: `just drill-replay 'Named Move(Other) Dump'`.
 drill-replay steps:

@@ -1,92 +1,143 @@
-//! Takes the same steps through Docker Compose on one host and through `swarmctl` on two, and compares what a user then
-//! sees. `docs/internals/comparison.md` is its manual.
+//! Takes the same steps through Docker Compose on one host and through `swarmctl` on two, and compares what the
+//! containers can then read. `docs/internals/comparison.md` is its manual.
 
-#![expect(clippy::print_stderr, reason = "a comparison reports its steps as it takes them")]
+#![expect(clippy::print_stderr, reason = "a comparison reports each sequence when it ends")]
 
 mod folder;
+mod judge;
+mod machines;
+mod mounts;
+mod pair;
+mod project;
+mod report;
 mod round;
+mod sequence;
 mod side;
 mod steps;
+mod tokens;
 
 use std::{
-    env,
-    path::Path,
-    time::{Duration, Instant},
+    sync::{
+        atomic::{AtomicUsize, Ordering},
+        mpsc,
+    },
+    thread,
 };
 
 use rand::{RngCore, rngs::OsRng};
 
-use self::{round::Round, steps::Sequence};
-use crate::{daemon::now, drill::number_in};
+use self::{
+    machines::{Machines, Sites},
+    project::{Project, Service},
+    report::{Outcome, Report},
+    round::take_steps,
+    sequence::{Origin, Sequence},
+    steps::Step,
+};
+use crate::drill::number_in;
 
-/// The sequence that runs unless a variable asks for others.
-const SHORT_SEQUENCE: &str = "Context Write EditApp";
+/// How many sequences run at a time, unless `SWARM_COMPARE_JOBS` is set. A sequence mostly waits, because `up` watches
+/// new containers for five seconds.
+const DEFAULT_JOBS: u64 = 8;
 
-/// Between them, these sequences take the most common steps from both origins.
-const FIXED_SEQUENCES: [&str; 2] = [
-    "Context Write EditApp EditSql EditImage RenewVolumes RestartEngines",
-    "Manager EditSource StopContainer MendMigration Run DownAndUp DownWithVolumes",
-];
+/// A failed test prints the logs of the daemons. After more sequences than this, they would bury the report.
+const SEQUENCES_WITH_LOGS_MAX: usize = 2;
 
 #[test]
 #[ignore = "needs a Docker Engine and SWARM_TEST_COMPOSE: --include-ignored"]
 fn project_behaves_as_under_compose() {
-    let mut failures = Vec::new();
-    if let Some(minutes) = number_in("SWARM_COMPARE_MINUTES") {
-        let first = number_in("SWARM_COMPARE_SEED").unwrap_or_else(|| OsRng.next_u32().into());
-        let deadline = now() + Duration::from_secs(60 * minutes);
-        for seed in (first..).take_while(|_| now() < deadline) {
-            eprintln!("== seed {seed}");
-            failures.extend(run_round(&Sequence::draw(seed), Some(deadline)).err());
-        }
-    } else {
-        let text = env::var("SWARM_COMPARE_STEPS").unwrap_or_else(|_| SHORT_SEQUENCE.to_owned());
-        failures.extend(replay(&text).err());
-    }
+    let Some(count) = number_in("SWARM_COMPARE_SEQUENCES") else {
+        let steps = vec![Step::Up, Step::Exec, Step::EditApp];
+        assert_no_differences(&[fixed_sequence(0, Origin::Context, steps)]);
+        return;
+    };
 
-    assert_no_differences(&failures);
+    let first = number_in("SWARM_COMPARE_SEED").unwrap_or_else(|| OsRng.next_u32().into());
+    assert_no_differences(&Vec::from_iter((first..first + count).map(Sequence::draw)));
 }
 
+/// Between them, these sequences take the most common steps from both origins.
 #[test]
 #[ignore = "long, and needs a Docker Engine and SWARM_TEST_COMPOSE: --include-ignored"]
 fn fixed_sequences_have_the_effects_of_compose() {
-    let failures = FIXED_SEQUENCES.into_iter().filter_map(|text| replay(text).err());
+    let through_context = vec![
+        Step::Up,
+        Step::EditApp,
+        Step::EditSql,
+        Step::NewImage,
+        Step::RenewVolumes,
+        Step::RestartEngines,
+    ];
+    let on_manager = vec![
+        Step::Up,
+        Step::EditSource,
+        Step::StopContainer,
+        Step::MendMigration,
+        Step::Run(Service::Db),
+        Step::Down,
+        Step::Up,
+        Step::DownWithVolumes,
+    ];
 
-    assert_no_differences(&Vec::from_iter(failures));
+    assert_no_differences(&[
+        fixed_sequence(0, Origin::Context, through_context),
+        fixed_sequence(1, Origin::Manager, on_manager),
+    ]);
 }
 
+fn fixed_sequence(number: u64, origin: Origin, steps: Vec<Step>) -> Sequence {
+    Sequence { seed: None, origin, project: Project::typical(number), steps }
+}
+
+/// Runs all sequences on one set of machines, each as a project of its own.
 #[track_caller]
-fn assert_no_differences(failures: &[String]) {
-    assert!(failures.is_empty(), "swarmctl differs from Compose:\n\n{}", failures.join("\n\n"));
+fn assert_no_differences(sequences: &[Sequence]) {
+    let mut machines = Machines::start();
+    let sites = machines.sites();
+    let mut report = Report::default();
+    let mut record = |sequence: &Sequence, outcome: Outcome| {
+        eprintln!("{}", outcome.describe(sequence));
+        report.add(sequence, &outcome);
+    };
+
+    let (alone, together): (Vec<&Sequence>, Vec<&Sequence>) =
+        sequences.iter().partition(|sequence| sequence.needs_engines_alone());
+    run_together(&sites, &together, &mut record);
+    for sequence in alone {
+        record(sequence, take_steps(&sites, sequence, || machines.restart_engines()));
+    }
+
+    if sequences.len() > SEQUENCES_WITH_LOGS_MAX {
+        drop(machines);
+    }
+    assert!(report.has_passed(), "swarmctl differs from Compose: {}", report.summary());
+    eprintln!("{}", report.summary());
 }
 
-fn replay(steps: &str) -> Result<(), String> {
-    let sequence = steps.parse().unwrap_or_else(|error| panic!("{error}"));
-    run_round(&sequence, None)
-}
+/// Runs several sequences at a time, and records each when it ends.
+fn run_together(
+    sites: &Sites,
+    sequences: &[&Sequence],
+    record: &mut impl FnMut(&Sequence, Outcome),
+) {
+    let jobs = number_in("SWARM_COMPARE_JOBS").unwrap_or(DEFAULT_JOBS).max(1);
+    let next = &AtomicUsize::new(0);
+    let (sender, ended) = mpsc::sync_channel(sequences.len());
 
-/// Runs a sequence on new hosts, and begins no step after the deadline. An error has the difference, and the command
-/// that replays the steps up to it.
-fn run_round(sequence: &Sequence, deadline: Option<Instant>) -> Result<(), String> {
-    let compose = env::var_os("SWARM_TEST_COMPOSE").expect("SWARM_TEST_COMPOSE names Compose");
-    let mut round = Round::start(Path::new(&compose), sequence.origin);
-    let mut taken = Sequence { origin: sequence.origin, steps: Vec::new() };
-
-    let mut outcome = round.up();
-    for &step in &sequence.steps {
-        if outcome.is_err() || deadline.is_some_and(|deadline| now() > deadline) {
-            break;
+    thread::scope(|scope| {
+        for _ in 0..jobs {
+            let sender = sender.clone();
+            scope.spawn(move || {
+                while let Some(&sequence) = sequences.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    let outcome = take_steps(sites, sequence, || unreachable!("it runs alone"));
+                    sender.send((sequence, outcome)).expect("the outcome is awaited");
+                }
+            });
         }
-        eprintln!("== {step:?}");
-        taken.steps.push(step);
-        outcome = round.take(step);
-    }
+        drop(sender);
 
-    let outcome = outcome
-        .map_err(|difference| format!("{difference}\nreplay: just compare-replay '{taken}'"));
-    match &outcome {
-        Ok(()) => eprintln!("== passed {} steps", taken.steps.len()),
-        Err(failure) => eprintln!("== failed: {failure}"),
-    }
-    outcome
+        for (sequence, outcome) in ended {
+            record(sequence, outcome);
+        }
+    });
 }

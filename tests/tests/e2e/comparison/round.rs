@@ -1,233 +1,221 @@
-//! The hosts of one sequence, and the commands of each step.
-//!
-//! The cluster is on the machines 0 and 1, and Compose on machine 2. With a context, the user works on a fourth one.
+//! Takes the steps of one sequence, and has the commands of each step.
 
-use std::{path::Path, thread, time::Duration};
-
-use nix::sys::signal::Signal;
+use std::panic::{self, AssertUnwindSafe};
 
 use super::{
-    folder::ProjectFolder,
-    side::{Side, Tool},
-    steps::{Origin, Step},
+    folder::{Checkout, ProjectFolders},
+    machines::Sites,
+    mounts::{Mount, STORE},
+    pair::{Compared, Pair, Run, failed},
+    project::Service,
+    report::{FailureKind, Outcome},
+    sequence::Sequence,
+    steps::Step,
+    tokens::{RUN_FOLDER, RUN_VOLUME, data_token, run_script},
 };
-use crate::{
-    daemon::{binary, eventually, now},
-    docker_engine::Engine,
-    operators::Context,
-    routers::{CLIENT, Hosts},
-    swarm::Swarm,
-};
 
-const MANAGER: usize = 0;
-const WORKER: usize = 1;
-const COMPOSE_HOST: usize = 2;
+/// Deletes the services of all profiles, and their volumes.
+const REMOVE_ALL: &str = "--profile debug --profile tools down -v";
 
-/// How long the sides may differ after a command. A server needs a moment to listen, and a port to reach it.
-const SETTLING_TIME: Duration = Duration::from_secs(20);
+/// Takes the steps until one is refused or fails, and then removes the project.
+pub(super) fn take_steps(
+    sites: &Sites,
+    sequence: &Sequence,
+    mut restart_engines: impl FnMut(),
+) -> Outcome {
+    let mut round = match catch_panic(|| Ok(Round { pair: Pair::prepare(sites, sequence) })) {
+        Ok(round) => round,
+        Err(end) => return Outcome { early_end: Some(end), ..Outcome::default() },
+    };
 
-/// Describes how the sides differ.
-type Comparison = Result<(), String>;
+    let taken = catch_panic(|| {
+        for &step in &sequence.steps {
+            if step == Step::RestartEngines {
+                restart_engines();
+            }
+            round.take(step)?;
+        }
+        Ok(())
+    });
 
-pub(super) struct Round {
-    hosts: Hosts,
-    /// Compose comes first.
-    sides: [Side; 2],
-    /// Counts the edits and writes, so that each has another text.
-    version: u32,
+    // The result is of no interest: no later sequence has the name or the port of this project.
+    let words = Vec::from_iter(REMOVE_ALL.split(' ').chain(["--remove-orphans"]));
+    round.pair.on_both(|side| side.run(round.pair.checkout, &words));
+    Outcome { early_end: taken.err(), ..round.pair.outcome }
+}
+
+/// Turns a panic into the failure of one sequence, so that the others go on.
+fn catch_panic<T>(action: impl FnOnce() -> Compared<T>) -> Compared<T> {
+    panic::catch_unwind(AssertUnwindSafe(action)).unwrap_or_else(|payload| {
+        let message = payload.downcast_ref::<String>().cloned();
+        Err(failed(FailureKind::BrokenStep, message.unwrap_or_else(|| "a panic".to_owned())))
+    })
+}
+
+struct Round {
+    pair: Pair,
 }
 
 impl Round {
-    pub(super) fn start(compose: &Path, origin: Origin) -> Self {
-        let mut hosts = Hosts::without_nodes(Engine::on);
-        let swarm = Swarm::on(vec![hosts.place(MANAGER)]);
-        let worker = swarm.worker(hosts.place(WORKER));
-        hosts.nodes = swarm.managers.into_iter().chain([worker]).collect();
+    /// Takes a step, and then lets all containers write new tokens.
+    fn take(&mut self, step: Step) -> Compared {
+        self.pair.outcome.steps_taken += 1;
+        self.pair.outcome.transcript += &format!("-- {step:?}\n");
+        let number = self.pair.outcome.steps_taken;
 
-        let folder = ProjectFolder::new();
-        let mut program = vec![binary("swarmctl").into()];
-        let workplace = match origin {
-            Origin::Manager => {
-                program.extend(["--socket".into(), hosts.manager().socket().into()]);
-                MANAGER
-            }
-            Origin::Context => {
-                hosts.engines.push(Engine::on(&hosts.network, CLIENT));
-                Context::create(hosts.manager(), folder.path(), "admin", "");
-                program.extend(["--context".into(), folder.path().join("admin").into()]);
-                CLIENT
-            }
-        };
+        step.edit(&mut self.pair.project);
+        let compose_file = self.pair.project.compose_file();
+        self.write_file("compose.yml", &compose_file);
+        self.give_commands(step, &number.to_string())?;
 
-        let side = |tool, program, folder, workplace, machines: &[usize]| Side {
-            tool,
-            program,
-            folder,
-            workplace,
-            hosts: machines.to_vec(),
-            namespace: hosts.network.file(workplace),
-            address: format!("{}:8080", hosts.network.host(machines[0])),
-        };
-        let sides = [
-            side(
-                Tool::Compose,
-                vec![compose.into()],
-                ProjectFolder::new(),
-                COMPOSE_HOST,
-                &[COMPOSE_HOST],
-            ),
-            side(Tool::Swarmctl, program, folder, workplace, &[MANAGER, WORKER]),
-        ];
-
-        for side in &sides {
-            side.build_tool(&hosts.engines[side.workplace]);
-        }
-        Self { hosts, sides, version: 0 }
+        self.pair.outcome.transcript += "-- the containers write tokens\n";
+        self.pair.on_both(|side| side.write_tokens(&self.pair.project, number));
+        self.pair.compare()
     }
 
-    pub(super) fn up(&self) -> Comparison {
-        self.succeed("up --remove-orphans")
-    }
-
-    pub(super) fn take(&mut self, step: Step) -> Comparison {
-        self.version += 1;
-        let version = &self.version.to_string();
-
+    /// `version` is a text that no other step writes.
+    fn give_commands(&mut self, step: Step, version: &str) -> Compared {
         match step {
+            // These steps have changed the compose file, if anything.
+            Step::Up
+            | Step::EditFile
+            | Step::AddMount(..)
+            | Step::RemoveMount(..)
+            | Step::ReplaceMount(_) => self.up(),
+            // The cluster brings back all tasks, and Compose only those with `restart`. So the sides are equal only
+            // after `up`.
+            Step::RestartEngines => self.up(),
+            Step::Down => self.pair.succeed("down"),
+            Step::Stop => self.pair.succeed("stop"),
+            Step::Start => self.pair.succeed("start"),
+            Step::Restart(service) => self.pair.succeed(&format!("restart {}", service.name())),
             Step::EditSource => self.deploy_file("source/built", version),
-            Step::EditApp => self.deploy(|side| side.folder.edit_app(version)),
-            Step::EditConfig => self.deploy_file("conf/setting", version),
+            Step::EditApp => self.deploy(|folders| folders.edit_app(version)),
+            Step::EditConfig => self.deploy(|folders| folders.edit_settings(version)),
             Step::EditVariable => self.deploy_file(".env", &format!("WORD={version}")),
-            Step::EditFile => self.deploy(|side| side.folder.toggle_extra_service()),
             Step::EditSql => self.deploy_file(&format!("sql/{version}"), version),
-            Step::EditImage => self.deploy(|side| {
-                side.folder.write("tool/built", version);
-                side.build_tool(&self.hosts.engines[side.workplace]);
-            }),
             Step::MendMigration => self.break_and_mend_migration(version),
-            Step::Write => self.write_data(version),
+            Step::NewImage => {
+                self.pair.on_both(|side| side.tag_image(&self.pair.project));
+                self.up()
+            }
+            Step::ChangeCheckout => self.change_checkout(),
+            Step::RepointLink => {
+                self.pair.succeed("stop")?;
+                self.deploy(|folders| folders.repoint_link(version))
+            }
+            Step::UpWithProfile => self.pair.succeed("--profile debug up"),
+            Step::Exec => self.write_with_exec(version),
+            Step::Run(service) => self.run(self.pair.checkout, service, None),
+            Step::RunWithVolume(mount) => {
+                let name = self.pair.project.volume_name(mount.volume().expect("it is a volume"));
+                self.run(self.pair.checkout, Service::Tool, Some(&format!("{name}:{RUN_VOLUME}")))
+            }
+            Step::RunWithFolder => {
+                self.run(self.pair.checkout, Service::Web, Some(&format!("./conf:{RUN_FOLDER}:ro")))
+            }
+            Step::RunAfterEdit => self.run_after_edit(version),
+            Step::RunInScratchClone(service) => self.run(Checkout::Scratch, service, None),
             Step::StopContainer => self.stop_container(),
-            Step::RestartEngines => self.restart_engines(),
-            Step::Stop => self.succeed("stop"),
-            Step::Start => self.succeed("start"),
-            Step::Restart => self.succeed("restart web"),
-            Step::Run => {
-                let script = format!("echo {version} >>/data/runs; exit 3");
-                self.run(&["run", "--rm", "-T", "--no-deps", "db", "sh", "-c", &script]).map(drop)
-            }
             Step::BuildThenUp => {
-                self.sides.iter().for_each(|side| side.folder.write("source/built", version));
-                self.succeed("build")?;
-                self.succeed("up --no-build")
+                self.write_file("source/built", version);
+                self.pair.succeed("build")?;
+                self.pair.succeed("up --no-build")
             }
-            Step::UpOne => self.succeed("up --no-deps web"),
-            Step::ForceRecreate => self.succeed("up --force-recreate"),
-            Step::Scale => self.succeed("up --scale tool=2"),
-            Step::RenewVolumes => self.succeed("up -V"),
-            // Only under Compose does `down` drop anonymous volumes.
-            Step::DownAndUp => self.succeed("down").and_then(|()| self.succeed("up -V")),
-            Step::DownWithVolumes => self.succeed("down -v").and_then(|()| self.up()),
+            Step::UpOne => self.pair.succeed("up --no-deps web"),
+            Step::ForceRecreate => self.pair.succeed("up --force-recreate"),
+            Step::Scale => self.pair.succeed("up --scale extra=2"),
+            Step::RenewVolumes => self.delete_data("up -V"),
+            Step::DownWithVolumes => self.delete_data(REMOVE_ALL).and_then(|()| self.up()),
         }
+    }
+
+    fn up(&mut self) -> Compared {
+        self.pair.succeed("up --remove-orphans")
+    }
+
+    fn write_file(&self, name: &str, text: &str) {
+        self.pair.on_both(|side| side.folders.write(name, text));
     }
 
     /// Makes the same edit on both sides, and deploys it. Only Compose shows an edit of a mounted file before that.
-    fn deploy(&self, edit: impl Fn(&Side)) -> Comparison {
-        self.sides.iter().for_each(edit);
+    fn deploy(&mut self, edit: impl Fn(&ProjectFolders) + Sync) -> Compared {
+        self.pair.on_both(|side| edit(&side.folders));
         self.up()
     }
 
-    fn deploy_file(&self, name: &str, text: &str) -> Comparison {
-        self.deploy(|side| side.folder.write(name, text))
+    fn deploy_file(&mut self, name: &str, text: &str) -> Compared {
+        self.deploy(|folders| folders.write(name, text))
     }
 
-    fn break_and_mend_migration(&self, version: &str) -> Comparison {
+    fn delete_data(&mut self, line: &str) -> Compared {
+        self.pair.history.record_deletion(&self.pair.project);
+        self.pair.succeed(line)
+    }
+
+    fn change_checkout(&mut self) -> Compared {
+        let is_in_first = self.pair.checkout == Checkout::First;
+        self.pair.checkout = if is_in_first { Checkout::Second } else { Checkout::First };
+        self.up()
+    }
+
+    fn break_and_mend_migration(&mut self, version: &str) -> Compared {
         // Which services a failed `up` has started before its end depends on timing, so all run beforehand.
         self.up()?;
 
         let name = format!("sql/{version}");
-        self.sides.iter().for_each(|side| side.folder.write(&name, ""));
-        if self.run(&["up"])? == 0 {
-            return Err("both have deployed a migration that fails".to_owned());
+        self.write_file(&name, "");
+        if self.pair.command(&["up"])? == 0 {
+            let details = "both have deployed a migration that fails".to_owned();
+            return Err(failed(FailureKind::BrokenStep, details));
         }
         self.deploy_file(&name, version)
     }
 
-    fn write_data(&self, version: &str) -> Comparison {
-        let row = format!("echo {version} >>/data/rows");
-        self.run(&["exec", "-T", "db", "sh", "-c", &row])?;
-
-        let files =
-            format!("echo {version} >/app/uploads/{version}; echo {version} >>/cache/entries");
-        self.run(&["exec", "-T", "web", "sh", "-c", &files]).map(drop)
+    /// In a stopped project, this fails on both sides.
+    fn write_with_exec(&mut self, version: &str) -> Compared {
+        let token = data_token(&format!("step{version}-exec"));
+        let script = format!("echo {} >>{STORE}/rows", token.trim_end());
+        self.pair.command(&["exec", "-T", "db", "sh", "-c", &script]).map(drop)
     }
 
-    fn stop_container(&self) -> Comparison {
-        for side in &self.sides {
-            for (engine, id) in side.containers(&self.hosts.engines, "web") {
-                engine.docker(&format!("stop {id}"));
-            }
+    /// Runs a service with the script that writes and prints tokens. `volume` is the value of `-v`.
+    fn run(&mut self, checkout: Checkout, service: Service, volume: Option<&str>) -> Compared {
+        let mut targets = self.pair.project.token_targets(service);
+        if service == Service::Tool {
+            targets.push(RUN_VOLUME);
         }
-        self.compare("docker stop")?;
+        let author = format!("step{}-run", self.pair.outcome.steps_taken);
+        let script = run_script(&targets, &author);
+
+        let name = service.name();
+        let mut words = vec!["run", "--rm", "-T", "--no-deps"];
+        if let Some(volume) = volume {
+            words.extend(["-v", volume]);
+        }
+        words.extend([name.as_str(), "sh", "-c", script.as_str()]);
+        self.pair.run(&Run { checkout, service, author: &author, words })
+    }
+
+    fn run_after_edit(&mut self, version: &str) -> Compared {
+        self.pair.succeed("stop")?;
+        self.pair.on_both(|side| {
+            side.folders.edit_app(version);
+            side.folders.edit_settings(version);
+        });
+
+        self.run(self.pair.checkout, Service::Web, None)?;
         self.up()
     }
 
-    /// The cluster brings back all tasks, and Compose only those with `restart`. So the sides are equal only after `up`.
-    fn restart_engines(&mut self) -> Comparison {
-        for engine in &mut self.hosts.engines[..=COMPOSE_HOST] {
-            engine.end(Signal::SIGTERM);
-            engine.launch();
+    fn stop_container(&mut self) -> Compared {
+        self.pair.on_both(|side| side.stop_containers(Service::Web));
+
+        // The cluster replaces a stopped container unless that has data.
+        let has_data = |mount: &Mount| matches!(mount, Mount::App | Mount::Shared);
+        if self.pair.project.web_mounts.iter().any(has_data) {
+            self.pair.compare()?;
         }
-        eventually("nodes with engines", || {
-            let nodes = self.hosts.manager().swarmctl("node ls");
-            if nodes.contains("engine") { Err(nodes) } else { Ok(()) }
-        });
         self.up()
-    }
-
-    /// Runs a command that must succeed on both sides.
-    fn succeed(&self, line: &str) -> Comparison {
-        match self.run(&Vec::from_iter(line.split(' ')))? {
-            0 => Ok(()),
-            code => Err(format!("{line}: both exit with {code}")),
-        }
-    }
-
-    /// Runs a command on both sides, and compares their exit codes and what they then show. Returns the exit code.
-    fn run(&self, words: &[&str]) -> Result<i32, String> {
-        let line = words.join(" ");
-        let engines = &self.hosts.engines;
-        let [compose, ours] = thread::scope(|scope| {
-            let running =
-                self.sides.each_ref().map(|side| scope.spawn(|| side.run(engines, words)));
-            running.map(|thread| thread.join().expect("the command starts"))
-        });
-        eprint!("$ swarmctl {line}\n{}", ours.output);
-
-        // When the command itself fails, Compose exits with 1, and `swarmctl` with 255.
-        let both_fail = compose.code == Some(1) && ours.code == Some(255);
-        match ours.code {
-            Some(code) if ours.code == compose.code || both_fail => {
-                self.compare(&line).map(|()| code)
-            }
-            _ => Err(format!(
-                "{line}: Compose exits with {:?}, swarmctl with {:?}\n{}\n{}",
-                compose.code, ours.code, compose.output, ours.output
-            )),
-        }
-    }
-
-    fn compare(&self, after: &str) -> Comparison {
-        let deadline = now() + SETTLING_TIME;
-        loop {
-            let [compose, ours] =
-                self.sides.each_ref().map(|side| side.observe(&self.hosts.engines));
-            if compose == ours {
-                return Ok(());
-            }
-            if now() > deadline {
-                return Err(format!("after {after}:\n  Compose  {compose:?}\n  swarmctl {ours:?}"));
-            }
-            thread::sleep(Duration::from_millis(500));
-        }
     }
 }

@@ -1,29 +1,30 @@
 //! One of the two ways to run the project, and what a user sees of it.
 
 use std::{
-    collections::BTreeMap,
-    ffi::OsString,
-    path::PathBuf,
+    collections::{BTreeMap, BTreeSet},
+    io::{Read, Write},
+    os::unix::net::UnixStream,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
+    time::Duration,
 };
 
-use super::folder::ProjectFolder;
-use crate::{docker_engine::Engine, network::within, routers::clients::get};
+use serde_json::Value;
+
+use super::{
+    folder::{Checkout, ProjectFolders, succeed},
+    machines::Site,
+    mounts::Mount,
+    project::{ImageTag, Project, Service, store_image},
+    sequence::Sequence,
+    tokens::{ContainerFiles, Reading, Replica},
+};
+use crate::{network::within, routers::clients::get};
 
 /// The time after which a command counts as hung, as an argument of `timeout`.
 const COMMAND_TIMEOUT: &str = "3m";
 
-/// The services that keep running, each with a script that prints its version and its data. `migrate` shows in the data
-/// of `db`.
-const PROBES: [(&str, &str); 4] = [
-    ("db", "busybox grep -r . /data | busybox sort"),
-    (
-        "web",
-        "busybox grep -r . /built /word /app /conf /cache | busybox sort; busybox ls -A /app/uploads",
-    ),
-    ("tool", "cat /built"),
-    ("extra", "echo runs"),
-];
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Which program runs the project.
 #[derive(Clone, Copy, PartialEq)]
@@ -33,98 +34,177 @@ pub(super) enum Tool {
 }
 
 pub(super) struct Side {
-    pub(super) tool: Tool,
-    /// The program and the arguments that precede every command.
-    pub(super) program: Vec<OsString>,
-    pub(super) folder: ProjectFolder,
-    /// The machine on which the user works and builds.
-    pub(super) workplace: usize,
-    /// The machines that run containers.
-    pub(super) hosts: Vec<usize>,
-    /// The network namespace of the workplace.
-    pub(super) namespace: PathBuf,
-    /// The address of the published port of `web`.
-    pub(super) address: String,
+    tool: Tool,
+    site: Site,
+    project_name: String,
+    pub(super) folders: ProjectFolders,
 }
 
 /// How a command has ended.
 pub(super) struct CommandResult {
     pub(super) code: Option<i32>,
-    pub(super) output: String,
+    pub(super) stdout: String,
+    pub(super) stderr: String,
 }
 
-/// What runs, and what it serves.
-#[derive(Debug, PartialEq)]
+/// What runs, and what it can read.
+#[derive(Default, PartialEq)]
 pub(super) struct Observation {
-    /// The output of the probe in each running container, by service.
-    containers: BTreeMap<&'static str, Vec<String>>,
-    /// The version that a visitor of the published port gets.
-    served: Option<String>,
+    /// The main process of each running container.
+    pub(super) processes: BTreeMap<Replica, u64>,
+    pub(super) readings: BTreeSet<Reading>,
+}
+
+struct RunningContainer {
+    engine: PathBuf,
+    id: String,
+    files: ContainerFiles,
 }
 
 impl Side {
-    /// Runs a command of Compose. `swarmctl up` always detaches, builds and waits, so Compose gets the flags for that.
-    pub(super) fn run(&self, engines: &[Engine], words: &[&str]) -> CommandResult {
-        let mut words = words.to_vec();
-        match (self.tool, words[0]) {
-            (Tool::Compose, "up") if words.contains(&"--no-build") => words.insert(1, "--wait"),
-            (Tool::Compose, "up") => drop(words.splice(1..1, ["--wait", "--build"])),
-            (Tool::Swarmctl, "down") if words.contains(&"-v") => words.push("--yes"),
-            _ => {}
+    /// Creates all that the project needs before its first `up`.
+    pub(super) fn prepare(tool: Tool, site: &Site, sequence: &Sequence) -> Self {
+        let project = &sequence.project;
+        let folders = ProjectFolders::new(sequence);
+        let side = Self { tool, site: site.clone(), project_name: project.name(), folders };
+
+        side.tag_image(project);
+        if project.db_mounts.contains(&Mount::External) {
+            let key = Mount::External.volume().expect("it is a volume");
+            docker(&site.external_engine, &["volume", "create", &project.volume_name(key)]);
         }
+        side
+    }
+
+    /// Points a moving tag at the project's present version of the image.
+    pub(super) fn tag_image(&self, project: &Project) {
+        if project.image_tag == ImageTag::Moving {
+            let image = store_image(project.image_version);
+            docker(&self.site.own_engine, &["tag", &image, &project.db_image()]);
+        }
+    }
+
+    /// Runs a command of Compose. `swarmctl up` always detaches, builds and waits, so Compose gets the flags for that.
+    pub(super) fn run(&self, checkout: Checkout, words: &[&str]) -> CommandResult {
+        let has = |word: &str| words.contains(&word);
+        let flags: &[&str] = match self.tool {
+            Tool::Compose if has("up") && has("--no-build") => &["--wait"],
+            Tool::Compose if has("up") => &["--wait", "--build"],
+            Tool::Swarmctl if has("down") && has("-v") => &["--yes"],
+            Tool::Compose | Tool::Swarmctl => &[],
+        };
 
         let mut command = Command::new("nsenter");
-        command.arg(format!("--net={}", self.namespace.display()));
-        command.args(["timeout", "--foreground", COMMAND_TIMEOUT]).args(&self.program).args(words);
-        command.current_dir(self.folder.path()).stdin(Stdio::null());
-        command.env("DOCKER_HOST", engines[self.workplace].host());
-        command.env_remove("DOCKER_CONTEXT").env_remove("SWARM_CONTEXT");
+        command.arg(format!("--net={}", self.site.namespace.display()));
+        command.args(["timeout", "--foreground", COMMAND_TIMEOUT]);
+        command.args(&self.site.program).args(words).args(flags);
+        command.current_dir(self.folders.path(checkout)).stdin(Stdio::null());
+        command.env("PWD", self.folders.path(checkout));
+        command.env("DOCKER_HOST", engine_address(&self.site.own_engine));
+        command.env("HOST_FOLDER", self.folders.host_folder());
+        // Compose is a short process, which would spend much of its time collecting garbage.
+        command.env("GOGC", "800");
+        command.env_remove("DOCKER_CONTEXT").env_remove("SWARM_CONTEXT").env_remove("CI");
         for variable in ["DOCKER_CONFIG", "XDG_STATE_HOME"] {
-            command.env(variable, self.folder.path());
+            command.env(variable, self.folders.home());
         }
 
         let output = command.output().expect("nsenter starts");
-        let said = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
-        CommandResult { code: output.status.code(), output: said }
+        CommandResult {
+            code: output.status.code(),
+            stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
+            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+        }
     }
 
-    /// Builds the image of `tool` as `docker build -t tool:1 tool` does.
-    pub(super) fn build_tool(&self, engine: &Engine) {
-        engine.docker(&format!("build --quiet --tag tool:1 {}/tool", self.folder.path().display()));
+    pub(super) fn observe(&self) -> Observation {
+        let mut observation = Observation::default();
+        for RunningContainer { files, .. } in self.containers() {
+            observation.processes.insert(files.replica, files.pid);
+            observation.readings.extend(files.read_tokens());
+        }
+        observation
     }
 
-    /// Returns the running containers of a service, each with its engine.
-    pub(super) fn containers<'e>(
-        &self,
-        engines: &'e [Engine],
-        service: &str,
-    ) -> Vec<(&'e Engine, String)> {
-        let label = match self.tool {
-            Tool::Compose => format!("com.docker.compose.service={service}"),
-            Tool::Swarmctl => format!("com.docker.swarm.service.name=shop_{service}"),
-        };
+    /// Returns what a visitor of the published port gets.
+    pub(super) fn served(&self, port: u64) -> Option<String> {
+        let address = format!("{}:{port}", self.site.host);
+        within(&self.site.namespace, || get(&address, "/conf/setting")).ok()
+    }
 
-        let mut found = Vec::new();
-        for engine in self.hosts.iter().map(|host| &engines[*host]) {
-            let ids = engine.docker(&format!("ps --quiet --filter label={label}"));
-            found.extend(ids.lines().map(|id| (engine, id.to_owned())));
+    /// Writes a new token through each mount of each running container.
+    pub(super) fn write_tokens(&self, project: &Project, step_number: usize) {
+        for RunningContainer { files, .. } in self.containers() {
+            let Replica { service, index } = files.replica;
+            let author = format!("step{step_number}-{}{}", service.name(), index + 1);
+            for target in project.token_targets(service) {
+                files.write_token(target, &author);
+            }
+        }
+    }
+
+    /// Stops the containers of a service with `docker stop`.
+    pub(super) fn stop_containers(&self, service: Service) {
+        for container in self.containers() {
+            if container.files.replica.service == service {
+                docker(&container.engine, &["stop", &container.id]);
+            }
+        }
+    }
+
+    /// Returns the running containers of the project. The migration runs only for a moment, and is left out.
+    fn containers(&self) -> Vec<RunningContainer> {
+        // This is `{"label":["com.docker.compose.project=NAME"]}`.
+        let name = &self.project_name;
+        let filter = format!("%7B%22label%22%3A%5B%22com.docker.compose.project%3D{name}%22%5D%7D");
+
+        let mut found: Vec<RunningContainer> = Vec::new();
+        for engine in &self.site.engines {
+            let listed = ask_engine(engine, &format!("/containers/json?filters={filter}"));
+            for entry in listed.as_array().expect("a list of containers") {
+                let label = entry["Labels"]["com.docker.compose.service"].as_str();
+                let is_labelled = |service: &Service| label == Some(service.name().as_str());
+                let Some(service) = Service::ALL.into_iter().find(is_labelled) else { continue };
+                if service == Service::Migrate {
+                    continue;
+                }
+
+                let id = entry["Id"].as_str().expect("an ID").to_owned();
+                let Some(pid) = main_process(engine, &id) else { continue };
+                let siblings = found.iter().filter(|other| other.files.replica.service == service);
+                let replica = Replica { service, index: siblings.count() };
+                let files = ContainerFiles { replica, pid };
+                found.push(RunningContainer { engine: engine.clone(), id, files });
+            }
         }
         found
     }
+}
 
-    pub(super) fn observe(&self, engines: &[Engine]) -> Observation {
-        let mut containers = BTreeMap::new();
-        for (service, script) in PROBES {
-            let probe = |(engine, id): (&Engine, String)| {
-                engine.try_shell(&id, script).unwrap_or_else(|error| error)
-            };
-            containers.insert(
-                service,
-                self.containers(engines, service).into_iter().map(probe).collect(),
-            );
-        }
+/// Returns the ID of a container's main process, unless the container has ended.
+fn main_process(engine: &Path, container: &str) -> Option<u64> {
+    let details = ask_engine(engine, &format!("/containers/{container}/json"));
+    details["State"]["Pid"].as_u64().filter(|pid| *pid > 0)
+}
 
-        let served = within(&self.namespace, || get(&self.address, "/app/version")).ok();
-        Observation { containers, served }
-    }
+/// Reads from the API of an engine. That happens several times in each step, so it starts no `docker`.
+fn ask_engine(socket: &Path, path: &str) -> Value {
+    let mut stream = UnixStream::connect(socket).expect("the engine listens");
+    stream.set_read_timeout(Some(ENGINE_TIMEOUT)).expect("a timeout can be set");
+    let request = format!("GET {path} HTTP/1.0\r\nHost: docker\r\n\r\n");
+    stream.write_all(request.as_bytes()).expect("the engine reads");
+
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).expect("the engine answers");
+    let (_, body) = answer.split_once("\r\n\r\n").expect("the answer has a body");
+    serde_json::from_str(body).expect("JSON")
+}
+
+#[track_caller]
+fn docker(socket: &Path, words: &[&str]) {
+    succeed(Command::new("docker").arg("--host").arg(engine_address(socket)).args(words));
+}
+
+fn engine_address(socket: &Path) -> String {
+    format!("unix://{}", socket.display())
 }
