@@ -172,6 +172,7 @@ fn configure() -> tonic_prost_build::Builder {
         .boxed(".swarm.v1.ChangeRequest.change.command")
         .boxed(".swarm.v1.ChangeRequest.change.deployment")
         .boxed(".swarm.v1.CompareFolderRequest.rules")
+        .boxed(".swarm.v1.ExecOutput.output.original")
         .boxed(".swarm.v1.ExecOutput.output.vitals")
         .boxed(".swarm.v1.FolderComparison.merge")
         .boxed(".swarm.v1.GetStackResponse.data")
@@ -179,4 +180,5 @@ fn configure() -> tonic_prost_build::Builder {
         .boxed(".swarm.v1.MarkCopyRequest.accepted_path")
         .boxed(".swarm.v1.ProjectFacts.data")
         .boxed(".swarm.v1.StableSpec.workload")
+        .boxed(".swarm.v1.VolumeTransfer.original")
 }

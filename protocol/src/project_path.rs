@@ -8,7 +8,7 @@ use std::{
 
 use crate::{
     container_option::volume_name,
-    swarm::{FolderState, MountPlace, MountSource, ProjectPath, mount_source::Kind},
+    swarm::{FolderOriginal, FolderState, MountPlace, MountSource, ProjectPath, mount_source::Kind},
     wire::{Mount, NodeDescription, TaskSpec, mount::Type},
 };
 
@@ -34,6 +34,11 @@ impl ProjectPath {
         volume_of(&self.project, &self.key)
     }
 
+    /// Whether it is the project folder itself.
+    pub fn is_project_folder(&self) -> bool {
+        Path::new(&self.key) == Path::new(".")
+    }
+
     /// Whether its copy serves a bind mount with this source.
     pub fn provides(&self, source: &str) -> bool {
         let source = Path::new(source);
@@ -42,6 +47,23 @@ impl ProjectPath {
         } else {
             source == Path::new(&self.path)
         }
+    }
+}
+
+impl FolderOriginal {
+    /// Returns the path that the original has had.
+    pub fn old_path(&self) -> &str {
+        self.path.as_ref().map_or("", |path| path.path.trim_end_matches('/'))
+    }
+
+    /// Returns the name that the original gets once its data has moved away.
+    pub fn path_to_keep(&self) -> String {
+        format!("{}.moved-{:.8}", self.old_path(), self.suffix)
+    }
+
+    /// Returns where a returning copy waits until its move has committed.
+    pub fn arrival_path(&self) -> String {
+        format!("{}.arriving-{:.8}", self.old_path(), self.suffix)
     }
 }
 

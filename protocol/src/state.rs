@@ -5,7 +5,7 @@
 use prost::Message;
 
 use crate::swarm::{
-    CopyRecord, HostCertificate, HttpIssuer, MountedFiles, NotificationLedger,
+    CopyRecord, FolderOriginal, HostCertificate, HttpIssuer, MountedFiles, NotificationLedger,
     NotificationSettings, ProjectCommand, ProjectData, ProjectRecord, ServiceImages, Stack,
     StackPart, StackPlaces, StackRestrictions, StoredImage, UnfinishedRestore, VolumeBinding,
     VolumeMove, VolumeRecord,
@@ -91,6 +91,10 @@ impl State for StoredImage {
 impl State for UnfinishedRestore {
     // The kind begins with that of `VolumeRecord`, so that a change wakes the same control loops.
     const KIND: &'static str = "swarm.state.volume-restore";
+}
+
+impl State for FolderOriginal {
+    const KIND: &'static str = "swarm.state.folder-original";
 }
 
 impl State for VolumeMove {

@@ -7,6 +7,7 @@ mod controller;
 mod description;
 mod engine;
 mod engine_objects;
+mod folder_originals;
 mod images;
 mod kind;
 mod mounts;

@@ -34,6 +34,7 @@ use crate::{
     kind::{ENGINE, ExecutorKind},
     mounts::folder_places::{FolderFacts, FolderPlaces},
     mounts::source_disks::{Presence, SourceDisks, mount_points},
+    mounts::superseded_folders::find_mark,
     mounts::used_places,
 };
 
@@ -124,6 +125,14 @@ impl EngineVolumes {
     /// Returns the worst state of a directly mounted path, and of the mounted paths inside it. Those to which a
     /// recorded folder has moved are recorded first.
     pub async fn folder_state(&self, asked: &ProjectPath) -> Result<FolderState, StorageError> {
+        let mark = find_mark(self.node.state_folder(), Path::new(&asked.path)).await;
+        if mark
+            .map_err(|error| StorageError(format!("cannot use {}: {error}", asked.path)))?
+            .is_some()
+        {
+            return Ok(FolderState::Superseded);
+        }
+
         let found = look_at_all(asked).await?;
 
         let recognise_all = |places: &mut FolderPlaces| {

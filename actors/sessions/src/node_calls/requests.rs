@@ -5,9 +5,9 @@ use std::convert::Infallible;
 use protocol::{
     exec::QUESTIONS_MAX,
     swarm::{
-        ArchivePart, CompareFolderRequest, ExecStart, FolderComparison, GetUsageRequest,
-        GetVitalsRequest, ListHttpRoutesRequest, ListLocalVolumesRequest, LocalVolume,
-        MarkCopyRequest, NodeObjects, NodeUsage, NodeVitals, PauseReport, ProxyStatus,
+        ArchivePart, CompareFolderRequest, ExecStart, FolderComparison, FolderOriginal,
+        GetUsageRequest, GetVitalsRequest, ListHttpRoutesRequest, ListLocalVolumesRequest,
+        LocalVolume, MarkCopyRequest, NodeObjects, NodeUsage, NodeVitals, PauseReport, ProxyStatus,
         RemoveLocalVolumeRequest, VolumeTransfer, exec_input::Input, exec_output::Output,
         volume_transfer::Action,
     },
@@ -135,6 +135,15 @@ impl NodeRequest for NodeObjects {
 
     fn encode(self) -> Input {
         Input::FindObjects(self)
+    }
+}
+
+/// Has a node take the step that is due. It gives no response if it has no mark to remove.
+impl NodeRequest for FolderOriginal {
+    response!(Original(Box<FolderOriginal>));
+
+    fn encode(self) -> Input {
+        Input::Transfer(VolumeTransfer { original: Some(self.into()), ..Default::default() })
     }
 }
 

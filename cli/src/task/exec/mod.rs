@@ -230,6 +230,7 @@ impl ExecSession {
                     | Output::Vitals(_)
                     | Output::Folder(_)
                     | Output::Objects(_)
+                    | Output::Original(_)
                     | Output::Pause(_)
                     | Output::Archive(_)
                     | Output::ByteCount(_),

@@ -33,6 +33,7 @@ mod start_failure;
 mod steps;
 mod stray_writers;
 mod streams;
+mod superseded_sources;
 mod takeover;
 mod unattended;
 mod unhealthy;

@@ -33,6 +33,7 @@ enum Step {
     WritePayloads,
     RecordTask,
     CreateVolumes,
+    CheckSupersededSources,
     CheckProjectFolders,
     CreateMountSources,
     ProvideFolders,
@@ -75,6 +76,7 @@ const STEPS: &[(Step, &[Occasion])] = &[
     // The record precedes everything that the engine creates for the task.
     (Step::RecordTask, &[Creation]),
     (Step::CreateVolumes, &[Creation]),
+    (Step::CheckSupersededSources, &[Creation, FirstStart, Takeover, Crash, Interruption]),
     // A missing disk or restore explains a missing folder better than the next step does.
     (Step::AwaitMountSources, &[Creation, FirstStart, Takeover, Crash, Interruption]),
     (Step::CheckProjectFolders, &[Creation, FirstStart, Takeover, Crash, Interruption]),
@@ -198,6 +200,7 @@ impl TaskContainer {
             Step::CreateMountSources => self.create_mount_sources(&state.plan).await?,
             Step::ProvideFolders => self.provide_folders(&state.plan, state.occasion).await?,
             Step::ForbidNewFolders => self.forbid_new_folders(&mut state.plan).await,
+            Step::CheckSupersededSources => self.check_superseded_sources().await?,
             Step::CheckProjectFolders => self.check_project_folders().await?,
             Step::AwaitMountSources => self.await_sources(&state.plan).await?,
             Step::CreateProjectVolumes => self.create_project_volumes().await?,

@@ -12,5 +12,6 @@ pub(crate) mod journals;
 pub(crate) mod mount_check;
 pub(crate) mod packed_files;
 pub(crate) mod source_disks;
+pub(crate) mod superseded_folders;
 pub(crate) mod used_folders;
 pub(crate) mod used_places;

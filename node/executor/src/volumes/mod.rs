@@ -256,7 +256,11 @@ impl NodeStorage for NodeVolumes {
         let volumes = self.clone();
         Box::pin(async move {
             match &request.accepted_path {
-                Some(path) => volumes.engine()?.accept_folder(path).await,
+                Some(path) => {
+                    let containers = volumes.engine()?;
+                    containers.reinstate_originals_around(path).await?;
+                    containers.accept_folder(path).await
+                }
                 None => volumes.mark(request).await,
             }
         })

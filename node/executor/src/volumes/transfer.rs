@@ -24,6 +24,13 @@ impl NodeVolumes {
         parts: mpsc::Receiver<ArchivePart>,
         output: TransferOutput,
     ) -> Result<(), StorageError> {
+        if let Some(original) = &request.original {
+            let Some(outcome) = Box::pin(self.engine()?.settle_original(original)).await? else {
+                return Ok(());
+            };
+            return output.send(TransferResponse::Original(outcome.into())).await;
+        }
+
         let action = request.action();
         if action == Action::SendPaused {
             archive::check_program().await?;

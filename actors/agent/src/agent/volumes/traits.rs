@@ -7,8 +7,8 @@ use futures_util::future::LocalBoxFuture;
 use protocol::{
     swarm::{
         ArchivePart, CompareFolderRequest, CopyReport, ExecOutput, FolderComparison,
-        ListLocalVolumesRequest, LocalVolume, MarkCopyRequest, NodeObjects, PauseReport,
-        RemoveLocalVolumeRequest, VolumeTransfer, exec_output::Output,
+        FolderOriginal, ListLocalVolumesRequest, LocalVolume, MarkCopyRequest, NodeObjects,
+        PauseReport, RemoveLocalVolumeRequest, VolumeTransfer, exec_output::Output,
     },
     wire::VolumeAssignment,
 };
@@ -86,6 +86,8 @@ pub enum TransferResponse {
     SetAside(Box<LocalVolume>),
     /// Whether volumes were copied in a pause of their writers.
     Pause(PauseReport),
+    /// What has become of the original of a moved folder.
+    Original(Box<FolderOriginal>),
 }
 
 /// Carries the answer to a [`VolumeTransfer`] to the leader, and hides its encoding from the storage.
@@ -104,6 +106,7 @@ impl TransferOutput {
             TransferResponse::Archive(part) => Output::Archive(part),
             TransferResponse::SetAside(volume) => Output::Volume(*volume),
             TransferResponse::Pause(report) => Output::Pause(report),
+            TransferResponse::Original(original) => Output::Original(original),
         };
 
         let sent = self.0.send(output.into()).await;

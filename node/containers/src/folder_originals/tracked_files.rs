@@ -1,0 +1,88 @@
+//! Asks Git which files it tracks at a path.
+
+use std::{
+    env,
+    ffi::{OsStr, OsString},
+    os::unix::{ffi::OsStrExt, fs::MetadataExt},
+    path::Path,
+    process::Stdio,
+    time::Duration,
+};
+
+use protocol::project_path::may_be_data;
+use tokio::{process::Command, time::timeout};
+
+/// How long Git has to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What Git tracks at a path.
+#[derive(Debug, PartialEq)]
+pub(super) enum TrackedFiles {
+    /// Nothing but these dotfiles, such as `.gitkeep`, which only make a clone have the folder. There may be none.
+    Placeholders(Vec<OsString>),
+    Content,
+    /// The path is in a repository, and Git is absent or has failed.
+    Unknown,
+}
+
+pub(super) async fn find(path: &Path) -> TrackedFiles {
+    let Some(repository) = path.ancestors().find(|folder| folder.join(".git").exists()) else {
+        return TrackedFiles::Placeholders(Vec::new());
+    };
+    let inner = path.strip_prefix(repository).unwrap_or(path);
+
+    match list_files(repository, inner).await {
+        Some(listing) => classify(&listing, inner),
+        None => TrackedFiles::Unknown,
+    }
+}
+
+/// Returns the tracked paths within `inner`, each followed by a zero byte.
+async fn list_files(repository: &Path, inner: &Path) -> Option<Vec<u8>> {
+    let owner = repository.join(".git").symlink_metadata().ok()?;
+
+    // The settings of a repository can name programs, so Git gets only the rights of its owner.
+    let mut git = Command::new("git");
+    git.uid(owner.uid()).gid(owner.gid());
+    git.env_clear().envs(env::var_os("PATH").map(|folders| ("PATH", folders)));
+    git.args(["--literal-pathspecs", "-c", "core.fsmonitor=", "ls-files", "-z", "--"]);
+    git.arg(Path::new(".").join(inner));
+    git.current_dir(repository).stdin(Stdio::null()).kill_on_drop(true);
+
+    let answer = timeout(ANSWER_TIMEOUT, git.output()).await.ok()?;
+    let output = answer.ok()?;
+    output.status.success().then_some(output.stdout)
+}
+
+fn classify(listing: &[u8], inner: &Path) -> TrackedFiles {
+    let mut placeholders = Vec::new();
+
+    for file in listing.split(|byte| *byte == 0).filter(|file| !file.is_empty()) {
+        let file = Path::new(OsStr::from_bytes(file));
+        let name = file.file_name().unwrap_or_default();
+
+        if file.parent() != Some(inner) || may_be_data(name, false) {
+            return TrackedFiles::Content;
+        }
+        placeholders.push(name.to_owned());
+    }
+    TrackedFiles::Placeholders(placeholders)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_dotfiles_directly_in_the_folder_are_placeholders() {
+        let tracked = |listing: &[u8]| classify(listing, Path::new("data"));
+
+        assert_eq!(
+            tracked(b"data/.gitkeep\0"),
+            TrackedFiles::Placeholders(vec![".gitkeep".into()])
+        );
+        assert_eq!(tracked(b"data/.gitkeep\0data/seed.sql\0"), TrackedFiles::Content);
+        assert_eq!(tracked(b"data/log/.gitkeep\0"), TrackedFiles::Content);
+        assert_eq!(tracked(b"data\0"), TrackedFiles::Content);
+    }
+}
