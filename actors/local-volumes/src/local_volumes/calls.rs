@@ -357,6 +357,10 @@ impl VolumeCalls {
             return self.use_folder(path, &request.node_id).await;
         }
 
+        if let Some(message) = self.use_original(&request).await? {
+            return Ok(message);
+        }
+
         let mut choice = CopyChoice::new(&view, &request)?;
         let volumes = choice.group.volumes.clone();
         let node = &request.node_id;

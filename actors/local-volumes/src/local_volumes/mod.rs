@@ -14,6 +14,8 @@ mod logic;
 mod missing_paths;
 mod mover;
 mod moves;
+mod original_calls;
+mod original_keeper;
 mod outside_users;
 mod pause;
 mod project_folders;
@@ -28,5 +30,5 @@ mod transfers;
 pub use self::stack_chores::ChoreRunner;
 pub use self::{
     binder::VolumeBinder, calls::VolumeCalls, folder_surveyor::FolderSurveyor, mover::VolumeMover,
-    surveyor::VolumeSurveyor,
+    original_keeper::OriginalKeeper, surveyor::VolumeSurveyor,
 };

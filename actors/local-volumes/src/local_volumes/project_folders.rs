@@ -11,13 +11,16 @@ use futures_util::future::{join_all, try_join_all};
 use protocol::{
     image_volume::VolumeOwner,
     project_path::volume_of,
-    swarm::{FolderState, LocalVolume, MarkCopyRequest, MountPlace, ProjectPath, VolumeBinding},
+    swarm::{
+        FolderState, LocalVolume, MarkCopyRequest, MountPlace, ProjectPath, VolumeBinding,
+        folder_original::Step,
+    },
     wire::node_status::State,
 };
 
 use super::{
     VolumeCalls,
-    logic::{refused, restored_folders},
+    logic::{originals, refused, restored_folders},
 };
 use crate::control::Error;
 
@@ -53,7 +56,17 @@ impl VolumeCalls {
         });
 
         let answers = join_all(asked).await.into_iter().flatten().flatten();
-        answers.map(|found| (found.path.clone(), found.state())).collect()
+        let mut states =
+            BTreeMap::from_iter(answers.map(|found| (found.path.clone(), found.state())));
+
+        // A node that was away during a move does not know of it yet.
+        for (moved, state) in originals::due_states(&view) {
+            let asked = paths_by_node.get(&moved.node_id).into_iter().flatten();
+            states.extend(
+                asked.filter(|path| moved.provides(path)).map(|path| (path.clone(), state)),
+            );
+        }
+        states
     }
 
     /// Lists those of these paths that exist, with the containers that use them. Fails unless each node that is up answers.
@@ -137,6 +150,14 @@ impl VolumeCalls {
 
             self.wait_for_marks(&names).await;
             return Ok(message);
+        }
+
+        let original = originals::stored(&view, &path.name(), node);
+        if original.is_some_and(|original| original.due() == Step::Return) {
+            return Err(refused(format!(
+                "the newest data is about to take the path {} again: wait for node {node_name}",
+                path.path
+            )));
         }
 
         if view.node_program(node).has_extensions() {

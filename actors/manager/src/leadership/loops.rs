@@ -33,7 +33,9 @@ use protocol::id::NodeId;
 use super::meter::NodeMeter;
 use crate::{
     http::{CertificateKeeper, traits::SharedAuthorities},
-    local_volumes::{ChoreRunner, FolderSurveyor, VolumeBinder, VolumeMover, VolumeSurveyor},
+    local_volumes::{
+        ChoreRunner, FolderSurveyor, OriginalKeeper, VolumeBinder, VolumeMover, VolumeSurveyor,
+    },
     project_commands::CommandRunner,
     stacks::StackController,
 };
@@ -166,8 +168,10 @@ impl LeaderLoops {
         start_volume_mover(&tree, store, dependencies);
         let with_volumes = dispatcher_handle.exec_broker().node_calls();
         let with_folders = with_volumes.clone();
+        let with_originals = with_volumes.clone();
         control_loop!(move |_| VolumeSurveyor::new(with_volumes.clone()));
         control_loop!(move |_| FolderSurveyor::new(with_folders.clone()));
+        control_loop!(move |_| OriginalKeeper::new(with_originals.clone()));
         let stacks = control_loop!(StackController::new);
         start_chore_runner(&tree, store, dependencies);
         start_command_runner(&tree, store, dependencies);

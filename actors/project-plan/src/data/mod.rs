@@ -54,6 +54,7 @@ fn apply_settings(record: &mut ProjectData, facts: &DataFacts, before: &ProjectD
 
     if facts.resets_mounts {
         record.relocations.clear();
+        record.returned_keys.clear();
     }
 }
 
@@ -160,6 +161,7 @@ pub fn record_after_removal(running: &Running, cluster: &DataSnapshot) -> Option
     record.service_files.clear();
     record.moved_folders.clear();
     record.relocations.clear();
+    record.returned_keys.clear();
     record.restarts.clear();
     reserved_ids::reserve_ids_of_removed(&mut record, running, cluster);
 

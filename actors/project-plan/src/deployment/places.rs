@@ -15,6 +15,7 @@ use super::{PreparedDeployment, mounts::replace_bind_mounts, specs, specs_mut};
 use crate::{
     DeployedProject,
     mounts::moves::{PathChanges, expects_data_in, record_checked_places, record_folder},
+    mounts::superseded::check_no_superseded_path,
 };
 
 const NANOS_PER_MILLI: u128 = 1_000_000;
@@ -88,6 +89,7 @@ fn check_paths(
     changes.refuse_paths_of_other_checkouts(&request.project, record, checkout);
 
     let planned = Vec::from_iter(specs(&request.services));
+    check_no_superseded_path(&request.project, record, &folder_states(request), &planned)?;
     changes.check(|path| planned.iter().any(|spec| expects_data_in(spec, path)))?;
     changes.check_moves(&planned)?;
     changes.take_back_unused_moves(record, &planned);

@@ -11,6 +11,7 @@ use protocol::{
 use super::{
     lift::{lift_mounts, places_or_lifted},
     moves::{concerns, mounts_data_of, part_of_copy, past_moves, provider},
+    returns::follow_returns,
     volume_mount::VolumePlace,
 };
 use crate::moved_paths::follow_moves;
@@ -26,6 +27,7 @@ pub fn compile(spec: &mut ServiceSpec, project: &str, record: &ProjectRecord) {
             follow_move(spec, moved, record);
         }
     }
+    follow_returns(spec, project, record);
     follow_places(spec, project, record);
     complete_places(spec, record);
 }
@@ -41,9 +43,7 @@ fn follow_project_folders(spec: &mut ServiceSpec, record: &ProjectRecord) {
 
 /// A service can return to a node that it has left. Its present spec must not make the earlier moves again.
 fn has_followed_all_moves(spec: &ServiceSpec, record: &ProjectRecord) -> bool {
-    let is_at_home = spec.pinned_node() == record.homes.get(spec.name()).map(String::as_str);
-
-    is_at_home && !past_moves(record).iter().any(|moved| sees_original(moved, spec))
+    is_at_home(spec, record) && !past_moves(record).iter().any(|moved| sees_original(moved, spec))
 }
 
 /// Whether a spec sees the original of data that has moved, directly or through a read-only folder around it.
@@ -113,12 +113,30 @@ fn follow_places(spec: &mut ServiceSpec, project: &str, record: &ProjectRecord) 
             Some((key, place)) if place.path.is_empty() => {
                 mount_volume(&VolumePlace::of(project, key, place), mount, spec);
             }
-            Some((_, place)) if Path::new(&place.path) != Path::new(&mount.source) => {
-                push_mount(Mount { source: place.path.clone(), ..mount }, spec);
+            Some((_, place)) => {
+                follow_node(spec, place, record);
+
+                if Path::new(&place.path) == Path::new(&mount.source) {
+                    push_mount(mount, spec);
+                } else {
+                    push_mount(Mount { source: place.path.clone(), ..mount }, spec);
+                }
             }
-            Some(_) | None => push_mount(mount, spec),
+            None => push_mount(mount, spec),
         }
     }
+}
+
+/// Pins a spec to the node of a place, because the same path on another node has other data. A service that has left its
+/// lost node before that path stays at its new home.
+fn follow_node(spec: &mut ServiceSpec, place: &MountPlace, record: &ProjectRecord) {
+    if !place.node_id.is_empty() && !is_at_home(spec, record) {
+        spec.move_pin(&place.node_id);
+    }
+}
+
+fn is_at_home(spec: &ServiceSpec, record: &ProjectRecord) -> bool {
+    spec.pinned_node() == record.homes.get(spec.name()).map(String::as_str)
 }
 
 /// Returns the key and the place of a writable bind mount, unless a deployment has chosen another place since.
@@ -153,8 +171,7 @@ fn complete_places(spec: &mut ServiceSpec, record: &ProjectRecord) {
 }
 
 fn mount_volume(place: &VolumePlace<'_>, bind: Mount, spec: &mut ServiceSpec) {
-    // Only a name that no stack can have makes this fail.
-    place.mount(bind, spec).ok();
+    place.mount(bind, spec).expect("only a stack with a valid name has a record");
 }
 
 fn mounts_mut(spec: &mut ServiceSpec) -> impl Iterator<Item = &mut Mount> {

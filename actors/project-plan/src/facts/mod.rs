@@ -9,6 +9,7 @@ mod compile;
 mod lift;
 mod moves;
 mod paths;
+mod returns;
 #[cfg(test)]
 mod tests;
 pub(crate) mod volume_mount;
@@ -18,4 +19,5 @@ pub use self::{
     lift::{lift, lift_mounts, places_or_lifted},
     moves::record_move,
     paths::{paths_on_node, seen_paths},
+    returns::{follow_returns, record_return},
 };

@@ -186,3 +186,46 @@ fn move_leaves_a_constraint_of_the_user() {
 
     assert_eq!(compiled(spec, &record_after_move()).constraints(), ["node.id==a"]);
 }
+
+/// Returns the record after `./pg` has moved to the node `b` and back, and the spec from the time between.
+fn after_return() -> (ProjectRecord, ServiceSpec) {
+    let mut record = record();
+    let spec = database();
+    let path = paths_on_node("shop", "a", &record, |_| Some(&spec)).remove(0);
+    move_service(&mut record, &spec, "a", "b");
+    let away = compiled(spec, &record);
+
+    move_service(&mut record, &away, "b", "a");
+    record_return(&mut record, &path, &[DB.to_owned()]);
+    (record, away)
+}
+
+#[test]
+fn returned_folder_is_the_same_place_as_before() {
+    assert_eq!(after_return().0.places, record().places);
+}
+
+#[test]
+fn spec_from_the_time_away_mounts_the_returned_folder() {
+    let (record, away) = after_return();
+
+    let spec = compiled(away, &record);
+
+    assert_eq!(spec.constraints(), ["node.id==a"]);
+    assert_eq!(sources(&spec)[0], "/shop/pg");
+    assert_eq!(compiled(spec.clone(), &record), spec);
+}
+
+#[test]
+fn spec_from_before_the_move_is_right_after_the_return() {
+    assert_eq!(compiled(database(), &after_return().0), database());
+}
+
+#[test]
+fn spec_follows_the_node_of_its_place() {
+    let mut record = record();
+    record.places.get_mut("./pg").unwrap().node_id = "b".into();
+    record.homes.insert(DB.into(), "b".into());
+
+    assert_eq!(compiled(database(), &record).constraints(), ["node.id==b"]);
+}

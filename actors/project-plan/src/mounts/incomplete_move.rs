@@ -68,7 +68,10 @@ impl IncompleteMove {
         let had_no_data = match earlier_state {
             FolderState::Unrecorded | FolderState::DeletedEmpty => true,
             FolderState::Intact => lacks_files(checkout, earlier),
-            FolderState::Replaced | FolderState::Emptied | FolderState::Deleted => false,
+            FolderState::Replaced
+            | FolderState::Emptied
+            | FolderState::Deleted
+            | FolderState::Superseded => false,
         };
         if had_no_data {
             return Some(Self::NotUsedYet);

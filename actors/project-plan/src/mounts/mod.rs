@@ -19,6 +19,7 @@ mod node_needs;
 mod parts;
 mod rewrite;
 mod sources;
+pub mod superseded;
 mod together;
 mod volume_nodes;
 mod warnings;

@@ -151,7 +151,8 @@ impl PathChanges {
                     self.deleted_paths.retain(|other| other != path);
                 }
             }
-            FolderState::Intact => self.clear_suspected_loss(path),
+            // A superseded path is not lost, and has a refusal of its own.
+            FolderState::Intact | FolderState::Superseded => self.clear_suspected_loss(path),
             FolderState::Replaced => {
                 // A path that was replaced with its project folder already counts as lost, although it has files: those
                 // of a new clone of the repository. Any other replacement is only reported.

@@ -26,6 +26,7 @@ mod project_harms;
 mod project_health;
 mod project_journals;
 pub(crate) mod project_machine;
+mod project_moved;
 mod project_networks;
 mod project_paths;
 mod project_places;

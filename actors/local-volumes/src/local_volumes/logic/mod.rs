@@ -12,6 +12,7 @@ pub(super) mod keys;
 pub(super) mod listing;
 pub(super) mod move_reports;
 pub(super) mod moves;
+pub(super) mod originals;
 pub(super) mod pause;
 pub(super) mod relocation;
 pub(super) mod removal;

@@ -9,7 +9,10 @@ use protocol::{
     swarm::{LocalVolume, MoveProgress, VolumeMove, volume_move::Phase},
 };
 
-use super::moves::{history, last_of};
+use super::{
+    moves::{history, last_of},
+    originals,
+};
 
 /// Says in one line what a move is doing, or how it has ended.
 pub(crate) fn summary(view: &View, stored: &VolumeMove) -> String {
@@ -49,9 +52,20 @@ fn describe_originals(view: &View, stored: &VolumeMove) -> String {
             remedy::remove_volumes_on(&volumes, node_argument(view, &stored.from_node_id))
         ));
     }
+    for (volume, path) in &stored.returning_paths {
+        clauses.push(if originals::has_due_step(view, volume, &stored.to_node_id) {
+            format!("its tasks wait until the target has given {volume} the path {path} again")
+        } else {
+            format!("{volume} is {path} again")
+        });
+    }
+    for (volume, path) in &stored.project_paths {
+        clauses.push(match originals::stored(view, volume, &stored.from_node_id) {
+            Some(original) => originals::describe(&original, source),
+            None => format!("{source} keeps {path}, which the services no longer mount"),
+        });
+    }
     if !stored.project_paths.is_empty() {
-        let paths = Vec::from_iter(stored.project_paths.values().cloned()).join(", ");
-        clauses.push(format!("{source} keeps {paths}, which the services no longer mount"));
         clauses
             .push("make a new backup, because an older one would return to those files".to_owned());
         clauses.push(

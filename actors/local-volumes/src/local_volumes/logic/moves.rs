@@ -20,7 +20,7 @@ use rand::RngCore;
 use super::{
     group::{Reach, RebindCause, VolumeGroup},
     move_reports, refused,
-    relocation::{GroupMove, check_movable},
+    relocation::{GroupMove, check_movable, commit_return, returnable},
     removal::end_hold,
     requests::node_or_main,
     transfer::end_unbroken_hold,
@@ -190,11 +190,26 @@ pub(crate) fn commit(
         group.check_current(tx)?;
         check_movable(tx, group)?;
     }
+
+    let stored: VolumeMove = tx.state(id).unwrap_or_default();
+    let mut originals = Vec::new();
+    for volume in stored.returning_paths.keys() {
+        let original = returnable(tx, volume, &group.node, target);
+        originals.push(
+            original
+                .ok_or_else(|| refused("the users of the volume have just changed: try again"))?,
+        );
+    }
     moved.relocate(tx, target, now, random)?;
 
     update(tx, id, |stored| stored.set_phase(Phase::Moved))?;
     end_unbroken_hold(tx, group, id)?;
-    group.rebind(tx, target, RebindCause::Move)
+    group.rebind(tx, target, RebindCause::Move)?;
+
+    for original in originals {
+        commit_return(tx, original, &stored, now, random)?;
+    }
+    Ok(())
 }
 
 /// Records why a move has failed, unless it has ended. A commit whose outcome was unknown may have ended it.

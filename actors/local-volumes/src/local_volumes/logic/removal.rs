@@ -20,7 +20,7 @@ use protocol::{
     swarm::{CopyFault, CopyRecord, LocalVolume, UnfinishedRestore, VolumeBinding, VolumeRecord},
 };
 
-use super::user_mounting;
+use super::{originals, user_mounting};
 
 /// How many bindings or tasks one transaction deletes.
 const PRUNED_MAX: usize = 100;
@@ -108,6 +108,7 @@ pub(crate) fn forget_copy(tx: &mut Transaction, volume: &str, node: &str) -> Res
     tx.remove_state::<CopyRecord>(&key(volume, node))?;
     tx.remove_state::<UnfinishedRestore>(&volume_key(volume, node))?;
     remove_from_bindings(tx, volume, node)?;
+    originals::forget_if_unbound(tx, volume)?;
     remove_from_record(tx, volume, node)
 }
 

@@ -92,15 +92,20 @@ impl VolumeCalls {
             reported = stored;
         }
 
-        let message = move_reports::summary(&self.store.view(), &reported);
         if reported.phase() != Phase::Moved {
-            return Err(refused(message));
+            return Err(refused(move_reports::summary(&self.store.view(), &reported)));
         }
 
-        self.wait_for_marks(&reported.volumes).await;
-        if let Some(message) = describe_missing_mark(&self.store.view(), &reported.volumes) {
+        // A volume that is a folder again has no survey to wait for.
+        let mut volumes = reported.volumes.clone();
+        volumes.retain(|volume| !reported.returning_paths.contains_key(volume));
+        self.wait_for_marks(&volumes).await;
+        self.wait_for_originals(&reported).await;
+
+        if let Some(message) = describe_missing_mark(&self.store.view(), &volumes) {
             progress.send(MoveProgress { message, ..Default::default() }).await.ok();
         }
+        let message = move_reports::summary(&self.store.view(), &reported);
         progress.send(MoveProgress { message, is_complete: true, ..Default::default() }).await.ok();
         Ok(())
     }

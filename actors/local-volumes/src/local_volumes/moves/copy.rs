@@ -41,7 +41,7 @@ impl VolumeCalls {
         let receive = ReceiveVolume {
             volume: LocalVolume {
                 node_id: to.to_owned(),
-                project_path: None,
+                project_path: source.arrival.clone().map(Box::new),
                 ..source.volume.clone()
             },
             aside_name: Some(aside.clone()),
@@ -97,7 +97,7 @@ impl VolumeCalls {
         }
     }
 
-    async fn update_move(
+    pub(super) async fn update_move(
         &self,
         lease: &HoldLease,
         change: impl FnOnce(&mut VolumeMove) + Send + 'static,

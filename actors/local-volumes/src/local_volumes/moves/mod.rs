@@ -5,4 +5,5 @@
 mod calls;
 mod copy;
 mod phases;
+mod returns;
 mod target;

@@ -47,13 +47,14 @@ impl VolumeCalls {
     /// The phase `CHECKING`: finds what would make the move fail, before any task stops.
     async fn check_move(&self, stored: &VolumeMove, lease: &HoldLease) -> Result<MovePlan, Error> {
         let group = moves::group_of(&self.store.view(), stored)?;
-        let copies = self.measure_sources(&group, lease).await?;
+        let mut copies = self.measure_sources(&group, lease).await?;
         let moved = GroupMove {
             group,
             found_paths: copies.iter().filter_map(MeasuredCopy::project_path).collect(),
         };
 
         let target = self.select_target(&moved, &copies, &stored.to_node_id).await?;
+        self.plan_returns(&mut copies, &target, lease).await?;
 
         lease.renew();
         Ok(MovePlan { moved, copies, target })

@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// The space that a move leaves free on its target.
-const RESERVE_BYTES: u64 = 64 << 20;
+pub(super) const RESERVE_BYTES: u64 = 64 << 20;
 
 /// How many nodes a move without a target asks for their space.
 const TARGETS_MAX: usize = 8;
@@ -38,6 +38,8 @@ const TARGETS_MAX: usize = 8;
 pub(super) struct MeasuredCopy {
     pub(super) volume: LocalVolume,
     pub(super) disk_bytes: u64,
+    /// Where the target puts the copy if it takes its old path again. Otherwise it becomes a volume there.
+    pub(super) arrival: Option<ProjectPath>,
 }
 
 impl MeasuredCopy {
@@ -62,7 +64,7 @@ impl VolumeCalls {
             }
 
             let disk_bytes = self.measure(&group.node, MeasureVolume(volume.clone())).await?;
-            copies.push(MeasuredCopy { volume, disk_bytes });
+            copies.push(MeasuredCopy { volume, disk_bytes, arrival: None });
             lease.renew();
         }
         Ok(copies)

@@ -14,6 +14,7 @@ mod group_members;
 mod image_volumes;
 mod listing;
 mod moves;
+mod originals;
 mod pause;
 mod places;
 mod plain_services;

@@ -22,7 +22,7 @@ use crate::local_volumes::logic::{
     removal, restored_folders,
 };
 
-fn name() -> String {
+pub(super) fn name() -> String {
     volume_of("shop", "./pg")
 }
 
@@ -35,7 +35,7 @@ fn bind(source: &str) -> Mount {
     }
 }
 
-fn project_on(node: &str) -> Transaction {
+pub(super) fn project_on(node: &str) -> Transaction {
     let mut tx = cluster();
     update_db(&mut tx, |spec| {
         spec.annotations.as_mut().unwrap().labels.insert(NAMESPACE_LABEL.into(), "shop".into());
@@ -59,7 +59,7 @@ fn project_on(node: &str) -> Transaction {
     tx
 }
 
-fn group(tx: &Transaction) -> VolumeGroup {
+pub(super) fn group(tx: &Transaction) -> VolumeGroup {
     VolumeGroup::reaching(tx, &name(), "a", Reach::Needs).unwrap()
 }
 

@@ -40,7 +40,10 @@ pub(crate) fn missing(view: &View, path: &ProjectPath) -> BackupOmission {
 /// start.
 pub(crate) fn lacks_data(copy: &LocalVolume) -> bool {
     let Some(path) = &copy.project_path else { return false };
-    let has_lost_files = matches!(path.state(), FolderState::Emptied | FolderState::Deleted);
+    let has_lost_files = matches!(
+        path.state(),
+        FolderState::Emptied | FolderState::Deleted | FolderState::Superseded
+    );
 
     has_lost_files
         || (path.state() == FolderState::Replaced && copy.is_open && !is_settings_file(path))

@@ -2,9 +2,11 @@
 
 mod lost_node;
 mod moved_group;
+mod returning;
 mod services;
 
 pub(crate) use self::{
     lost_node::{PinChange, TargetKind},
     moved_group::{GroupMove, check_movable, check_services_can_leave, movable_paths},
+    returning::{commit_return, returnable},
 };

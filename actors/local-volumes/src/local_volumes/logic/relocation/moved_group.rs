@@ -25,7 +25,7 @@ use rollout::NAMESPACE_LABEL;
 use super::services::rewrite;
 use crate::{
     control::Error,
-    local_volumes::logic::{group::VolumeGroup, refused},
+    local_volumes::logic::{group::VolumeGroup, originals, refused},
     stacks::logic::revisions,
 };
 
@@ -150,6 +150,9 @@ impl GroupMove {
 
         for project in projects(&self.group) {
             self.relocate_project(tx, project, target, now, random)?;
+        }
+        for path in &self.found_paths {
+            originals::record_departure(tx, path, || Id::random(random).to_string())?;
         }
         for name in self.found_paths.iter().map(ProjectPath::name) {
             // After a restore of the managers, the record from an earlier hold would wait for reports.

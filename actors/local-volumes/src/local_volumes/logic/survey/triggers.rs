@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use actors_placement::bindings::{VolumeUser, copies};
+use actors_placement::bindings::{VolumeUser, copies, of_volume, project_paths};
 use actors_state::store::{Changes, View, state_key};
 use protocol::{
     image_volume::VolumeOwner,
@@ -14,15 +14,29 @@ use protocol::{
 
 /// Whether a node has returned, was upgraded or was removed. Any volume may have a copy on that node.
 pub(crate) fn affects_all(view: &View, changes: &Changes) -> bool {
-    let has_node_changed = changes.nodes.values().any(|change| {
+    has_node_changed(changes) && view.states::<VolumeBinding>("").next().is_some()
+}
+
+fn has_node_changed(changes: &Changes) -> bool {
+    changes.nodes.values().any(|change| {
         let Some(after) = &change.after else { return true };
         let is_as_before = change.before.as_ref().is_some_and(|before| {
             before.status.state() == State::Ready && before.description == after.description
         });
         after.status.state() == State::Ready && !is_as_before
-    });
+    })
+}
 
-    has_node_changed && view.states::<VolumeBinding>("").next().is_some()
+/// Returns the volumes that are folders again. They have no bindings, so no scan finds a copy that their last node has yet
+/// to mark as superseded.
+fn returned_volumes(view: &View) -> Vec<String> {
+    let keys = view.states::<CopyRecord>("").filter_map(|(key, _)| key.split_once('/'));
+    let is_folder = |volume: &&str| {
+        of_volume(view, volume).next().is_none()
+            && project_paths::written_with_name(view, volume).is_some()
+    };
+
+    keys.map(|(volume, _node)| volume).filter(is_folder).map(str::to_owned).collect()
 }
 
 /// Returns the volumes of changed tasks that need a survey, and the volumes whose copies were just chosen.
@@ -41,6 +55,10 @@ pub(crate) fn affected(view: &View, changes: &Changes) -> BTreeSet<String> {
         if is_chosen && record.report.is_none() {
             volumes.insert(volume.to_owned());
         }
+    }
+
+    if has_node_changed(changes) {
+        volumes.extend(returned_volumes(view));
     }
 
     // The volume of an image is bound only after its task has reported it, and that task may not change again.

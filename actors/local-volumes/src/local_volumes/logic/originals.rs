@@ -1,0 +1,123 @@
+//! What becomes of a folder of a project after its data has moved into a volume. That folder is the *original*.
+//!
+//! The commit of a move only stores the step that is due. The node takes it afterwards, however long it is away.
+
+use actors_placement::bindings::{key, of_volume};
+use actors_state::store::{Error, Transaction, View};
+use protocol::{
+    release::{NodeProgram, ReleaseAge},
+    swarm::{FolderOriginal, FolderState, ProjectPath, folder_original::Step},
+    wire::node_status::State,
+    writers::is_named_like_configuration,
+};
+
+/// How many originals of one volume a transaction changes.
+const ORIGINALS_MAX: usize = 16;
+
+/// Returns the original that a volume has on a node.
+pub(crate) fn stored(view: &View, volume: &str, node: &str) -> Option<FolderOriginal> {
+    view.state(&key(volume, node))
+}
+
+/// Has the node of a path supersede it. A file with settings is no data, and stays in use as their source.
+pub(crate) fn record_departure(
+    tx: &mut Transaction,
+    path: &ProjectPath,
+    suffix: impl FnOnce() -> String,
+) -> Result<(), Error> {
+    let has_settings = path.is_file && is_named_like_configuration(&path.path);
+    if !path.is_written || has_settings {
+        return Ok(());
+    }
+
+    let original = FolderOriginal {
+        volume: path.name(),
+        path: Some(path.clone()),
+        due: Step::Supersede.into(),
+        suffix: suffix(),
+        ..Default::default()
+    };
+    tx.put_state(&key(&original.volume, &path.node_id), &original)
+}
+
+/// Stores the answer of a node to the step that was `asked`, unless another step has become due since.
+pub(crate) fn record_answer(
+    tx: &mut Transaction,
+    state_key: &str,
+    asked: &FolderOriginal,
+    answer: FolderOriginal,
+) -> Result<(), Error> {
+    if tx.state::<FolderOriginal>(state_key).as_ref() != Some(asked) {
+        return Ok(());
+    }
+    if asked.due() != Step::Supersede {
+        return tx.remove_state::<FolderOriginal>(state_key);
+    }
+
+    let FolderOriginal { kept_path, obstacle, .. } = answer;
+    let settled = FolderOriginal { due: Step::Done.into(), kept_path, obstacle, ..asked.clone() };
+    tx.put_state(state_key, &settled)
+}
+
+/// Frees the old paths of a volume that was deleted or released, because no newer data exists for them any more.
+pub(crate) fn forget_if_unbound(tx: &mut Transaction, volume: &str) -> Result<(), Error> {
+    if of_volume(tx, volume).next().is_some() {
+        return Ok(());
+    }
+
+    let prefix = key(volume, "");
+    let stored_keys = tx.states::<FolderOriginal>(&prefix).map(|(key, _)| key.to_owned());
+    for state_key in Vec::from_iter(stored_keys.take(ORIGINALS_MAX)) {
+        let original: FolderOriginal = tx.state(&state_key).unwrap_or_default();
+        if original.due() != Step::Return {
+            tx.put_state(&state_key, &FolderOriginal { due: Step::Forget.into(), ..original })?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the state that each path gets from a step which its node has yet to take.
+pub(crate) fn due_states(view: &View) -> Vec<(ProjectPath, FolderState)> {
+    let mut states = Vec::new();
+
+    for original in view.all_states::<FolderOriginal>() {
+        let state = match original.due() {
+            Step::Supersede => FolderState::Superseded,
+            Step::Return => FolderState::Intact,
+            Step::Done | Step::Forget | Step::Reinstate => continue,
+        };
+        states.push((original.path.unwrap_or_default(), state));
+    }
+    states
+}
+
+/// Whether a node is ready, and runs a release that knows originals.
+pub(crate) fn can_take_steps(view: &View, node: &str) -> bool {
+    let is_ready = view.node(&node.into()).is_some_and(|node| node.status.state() == State::Ready);
+    is_ready && view.node_program(node) == NodeProgram::Swarmd(ReleaseAge::Current)
+}
+
+/// Whether the node has yet to take a step for a volume.
+pub(crate) fn has_due_step(view: &View, volume: &str, node: &str) -> bool {
+    stored(view, volume, node).is_some_and(|original| original.due() != Step::Done)
+}
+
+/// Tells the operator what has become of an original.
+pub(crate) fn describe(original: &FolderOriginal, node_name: &str) -> String {
+    let path = original.old_path();
+
+    if original.due() != Step::Done {
+        format!(
+            "{path} on {node_name} is outdated, and is set aside as soon as that node can do so"
+        )
+    } else if !original.kept_path.is_empty() {
+        format!("{node_name} keeps the old {path} as {} until you delete it", original.kept_path)
+    } else if original.obstacle.is_empty() {
+        format!("{path} on {node_name} no longer exists")
+    } else {
+        format!(
+            "{path} on {node_name} is outdated, and keeps its name because {}: do not run Compose on it",
+            original.obstacle
+        )
+    }
+}

@@ -1,0 +1,72 @@
+//! The folder `./pg` of the project `shop` has moved from the node `a` to `b`.
+
+use actors_placement::bindings::{key, of_volume, project_paths};
+use actors_state::store::Transaction;
+use protocol::swarm::{FolderOriginal, FolderState, VolumeMove, folder_original::Step};
+use rand::{SeedableRng, rngs::StdRng};
+
+use super::{
+    NOW, add_service,
+    project_paths::{group, name, project_on},
+};
+use crate::local_volumes::logic::{
+    group::RebindCause,
+    originals,
+    relocation::{GroupMove, commit_return, returnable},
+    removal::forget_copy,
+};
+
+fn after_move() -> Transaction {
+    let mut tx = project_on("a");
+    let moved = GroupMove { group: group(&tx), found_paths: project_paths::all(&tx) };
+
+    moved.relocate(&mut tx, "b", NOW, &mut StdRng::seed_from_u64(1)).unwrap();
+    moved.group.rebind(&mut tx, "b", RebindCause::Move).unwrap();
+    tx
+}
+
+fn original(tx: &Transaction) -> FolderOriginal {
+    originals::stored(tx, &name(), "a").unwrap()
+}
+
+#[test]
+fn original_counts_as_superseded_before_its_node_knows() {
+    let (moved, state) = originals::due_states(&after_move()).remove(0);
+
+    assert_eq!(moved.path, "/shop/pg");
+    assert_eq!(state, FolderState::Superseded);
+}
+
+#[test]
+fn late_answer_does_not_end_a_newer_step() {
+    let mut tx = after_move();
+    let asked = original(&tx);
+    forget_copy(&mut tx, &name(), "b").unwrap();
+
+    originals::record_answer(&mut tx, &key(&name(), "a"), &asked, asked.clone()).unwrap();
+
+    assert_eq!(original(&tx).due(), Step::Forget);
+}
+
+#[test]
+fn returned_volume_is_a_path_without_bindings() {
+    let mut tx = after_move();
+    let returning = returnable(&tx, &name(), "b", "a").unwrap();
+    let moved = VolumeMove { id: "back".into(), from_node_id: "b".into(), ..Default::default() };
+
+    commit_return(&mut tx, returning, &moved, NOW, &mut StdRng::seed_from_u64(2)).unwrap();
+
+    let spec = &tx.service_named("db").unwrap().spec;
+    assert_eq!(spec.bind_mounts().next().unwrap().source, "/shop/pg");
+    assert_eq!(spec.required_node(), Some("a"));
+    assert_eq!(of_volume(&tx, &name()).count(), 0);
+    assert_eq!(original(&tx).arrival_path(), "/shop/pg.arriving-back");
+}
+
+#[test]
+fn volume_that_another_service_mounts_by_its_name_does_not_return() {
+    let mut tx = after_move();
+    add_service(&mut tx, "report", &[name().as_str()]);
+
+    assert_eq!(returnable(&tx, &name(), "b", "a"), None);
+}

@@ -1,0 +1,93 @@
+//! Makes a path of a volume again, after it has returned to the node on which it was a folder or file of its project.
+
+use std::path::Path;
+
+use protocol::{
+    container_option::{FILL_VOLUME, Instruction},
+    project_path::{FILE_NAME, volume_of},
+    swarm::{MountPlace, ProjectPath, ProjectRecord, data_use::Kind},
+    wire::{ContainerSpec, ServiceSpec, mount::Type},
+};
+use rollout::plan::data::normalized;
+
+/// Makes later deployments and rollbacks mount the path in place of its volume. Places keep their IDs. The `users` are the
+/// names of the services that mount the volume.
+pub fn record_return(record: &mut ProjectRecord, returned: &ProjectPath, users: &[String]) {
+    for (key, place) in &mut record.places {
+        if *key == returned.key || place.part_of == returned.key {
+            let inner = Path::new(key).strip_prefix(&returned.key).unwrap_or(Path::new(""));
+            *place = MountPlace {
+                id: place.id.clone(),
+                node_id: returned.node_id.clone(),
+                path: path_of_part(&returned.path, inner),
+                ..Default::default()
+            };
+        }
+    }
+    for name in users {
+        record.homes.insert(name.clone(), returned.node_id.clone());
+    }
+
+    let volume = returned.name();
+    let data = record.data.get_or_insert_default();
+    for data_use in data.uses.iter_mut().filter(|data_use| data_use.location == volume) {
+        let subpath = data_use.subpath.replace(String::new()).unwrap_or_default();
+        data_use.location = path_of_part(&returned.path, Path::new(&subpath));
+        data_use.set_kind(Kind::NodePath);
+    }
+
+    // A spec from before the move has the right path already.
+    for moved in &mut data.relocations {
+        moved.paths.retain(|path| path.key != returned.key);
+    }
+    if !data.returned_keys.contains(&returned.key) {
+        data.returned_keys.push(returned.key.clone());
+    }
+}
+
+/// Gives a spec the paths that its volumes have taken again, and pins it to their node.
+pub fn follow_returns(spec: &mut ServiceSpec, project: &str, record: &ProjectRecord) {
+    for key in record.data.iter().flat_map(|data| &data.returned_keys) {
+        // The folder may have moved away again.
+        let Some(place) = record.places.get(key).filter(|place| !place.is_volume()) else {
+            continue;
+        };
+        let Some(container) = spec.container_mut() else { return };
+
+        let volume = volume_of(project, key);
+        if !container.mounts.iter().any(|mount| mount.source == volume) {
+            continue;
+        }
+        mount_path(container, &volume, &place.path);
+
+        if spec.pinned_node().is_some() {
+            spec.move_pin(&place.node_id);
+        } else {
+            spec.add_pin(&place.node_id);
+        }
+    }
+}
+
+/// Replaces the mounts of a volume where they stand. The node creates no missing source for them.
+fn mount_path(container: &mut ContainerSpec, volume: &str, path: &str) {
+    for mount in container.mounts.iter_mut().filter(|mount| mount.source == volume) {
+        let options = mount.volume_options.take().unwrap_or_default();
+        mount.source = path_of_part(path, Path::new(&options.subpath));
+        mount.set_type(Type::Bind);
+    }
+
+    let before = container.clone();
+    container.remove_option(FILL_VOLUME);
+    for fill in before.instructions().volume_fills().filter(|fill| fill.volume != volume) {
+        let instruction = Instruction::FillVolume { volume: fill.volume, image: fill.image };
+        container.add_instruction(instruction).expect("the container has had this instruction");
+    }
+}
+
+/// Returns where a part of a volume is once that volume is at `path`. The only part of a single file is that file.
+fn path_of_part(path: &str, part: &Path) -> String {
+    if part == Path::new(FILE_NAME) || part == Path::new("") {
+        return path.to_owned();
+    }
+    normalized(&Path::new(path).join(part))
+}
