@@ -8,7 +8,9 @@ use std::{
 
 use crate::{
     container_option::volume_name,
-    swarm::{FolderOriginal, FolderState, MountPlace, MountSource, ProjectPath, mount_source::Kind},
+    swarm::{
+        FolderOriginal, FolderState, MountPlace, MountSource, ProjectPath, mount_source::Kind,
+    },
     wire::{Mount, NodeDescription, TaskSpec, mount::Type},
 };
 

@@ -125,11 +125,10 @@ impl EngineVolumes {
     /// Returns the worst state of a directly mounted path, and of the mounted paths inside it. Those to which a
     /// recorded folder has moved are recorded first.
     pub async fn folder_state(&self, asked: &ProjectPath) -> Result<FolderState, StorageError> {
-        let mark = find_mark(self.node.state_folder(), Path::new(&asked.path)).await;
-        if mark
-            .map_err(|error| StorageError(format!("cannot use {}: {error}", asked.path)))?
-            .is_some()
-        {
+        let mark = find_mark(self.node.state_folder(), Path::new(&asked.path))
+            .await
+            .map_err(|error| StorageError(format!("cannot use {}: {error}", asked.path)))?;
+        if mark.is_some() {
             return Ok(FolderState::Superseded);
         }
 

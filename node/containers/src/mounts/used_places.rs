@@ -9,7 +9,7 @@ use protocol::{
     swarm::{UsedPlace, UsedPlaces},
 };
 
-use super::folder_places::FolderFacts;
+use super::{folder_places::FolderFacts, superseded_folders::SupersededFolders};
 
 /// The folder of these files in the state folder.
 const FOLDER: &str = "used-places";
@@ -44,14 +44,20 @@ pub(crate) fn note(state_folder: &Path, project: &str, places: Vec<UsedPlace>) -
     write_durable(&folder, project, &notes.encode_to_vec(), MODE_PRIVATE)
 }
 
-/// Returns the notes about a project, and says in each whether its path has lost its files. Blocks.
+/// Returns the notes about a project, and says in each whether its path has lost its files, or is superseded. Blocks.
 pub(crate) fn examine(state_folder: &Path, project: &str) -> Vec<UsedPlace> {
     let mut places = load(state_folder, project).places;
+    let marks = SupersededFolders::load(state_folder);
 
     for place in places.iter_mut().filter(|place| place.is_path()) {
         // A path that cannot be read may have data.
         if let Ok(found) = FolderFacts::of(Path::new(&place.location)) {
             place.is_missing = found.is_none_or(|facts| !facts.has_files);
+        }
+
+        for (path, mark) in marks.around(Path::new(&place.location)) {
+            place.is_missing |=
+                FolderFacts::of(&path).is_ok_and(|found| mark.applies_to(found.as_ref()));
         }
     }
     places
