@@ -17,10 +17,6 @@ use crate::{
 /// How much of the archive of an image's folder is searched for a file.
 pub const PROBED_BYTES_MAX: usize = 256 << 10;
 
-/// Names the service to which a mounted volume belongs as an anonymous one, where the name of the volume cannot tell:
-/// a user may also mount the volume of an image by its name.
-const OWNER_LABEL: &str = "swarmctl.anonymous-of";
-
 /// The longest name of a service. A longer one is cut, and ends in a checksum.
 const SERVICE_NAME_BYTES_MAX: usize = 63;
 
@@ -76,31 +72,10 @@ impl Mount {
         self.source.trim_end_matches(SLOT_SUFFIX)
     }
 
-    /// Makes this the mount of an anonymous volume of a service, whatever the name of the volume.
-    pub fn mark_as_anonymous(&mut self, project: &str, service: &str) {
-        if !has_name_in_files(project, service, &self.target, self.first_volume()) {
-            let labels = &mut self.volume_options.get_or_insert_default().labels;
-            labels.insert(OWNER_LABEL.to_owned(), service.to_owned());
-        }
-    }
-
-    /// Whether the volume is an anonymous one of this service, and not one that it has from another service.
-    pub fn is_anonymous_of(&self, project: &str, service: &str) -> bool {
-        self.is_named_by_files(project, service) || self.is_inherited_by(service)
-    }
-
     /// Whether the volume is an anonymous one of this service with the name that the files give it.
     pub fn is_named_by_files(&self, project: &str, service: &str) -> bool {
         self.r#type() == Type::Volume
             && has_name_in_files(project, service, &self.target, self.first_volume())
-    }
-
-    /// Whether the volume is an anonymous one of this service that has kept an earlier name.
-    pub fn is_inherited_by(&self, service: &str) -> bool {
-        let options = self.volume_options.as_ref();
-        let owner = options.and_then(|options| options.labels.get(OWNER_LABEL));
-
-        owner.is_some_and(|owner| owner == service)
     }
 
     /// Lets the engine create a new volume for each container, and delete it with the container.
@@ -135,6 +110,25 @@ impl DataUse {
 }
 
 impl ServiceSpec {
+    /// Whether a mount is of an anonymous volume of this service, and not of one that it has from another service.
+    pub fn has_as_anonymous(&self, project: &str, mount: &Mount) -> bool {
+        mount.is_named_by_files(project, self.name()) || self.has_inherited(mount)
+    }
+
+    /// Whether a mount is of an anonymous volume of this service that has kept an earlier name.
+    pub fn has_inherited(&self, mount: &Mount) -> bool {
+        let mut inherited = self.compose.iter().flat_map(|facts| &facts.inherited_volumes);
+        inherited.any(|volume| volume == mount.first_volume())
+    }
+
+    /// Makes a mounted volume an anonymous one of this service, whatever its name.
+    pub fn take_as_anonymous(&mut self, project: &str, mount: &Mount) {
+        if !self.has_as_anonymous(project, mount) {
+            let facts = self.compose.get_or_insert_default();
+            facts.inherited_volumes.push(mount.first_volume().to_owned());
+        }
+    }
+
     /// Returns the mounts of the anonymous volumes that have the names which the files give them.
     pub fn mounts_named_by_files(&self) -> Vec<&Mount> {
         let facts = self.facts();
@@ -203,19 +197,21 @@ mod tests {
 
     #[test]
     fn anonymous_volume_belongs_only_to_its_service() {
-        assert!(mount_of("api.v2").is_anonymous_of("shop", "shop_api-v2"));
-        assert!(!mount_of("db").is_anonymous_of("shop", "shop_web"));
+        assert!(mount_of("api.v2").is_named_by_files("shop", "shop_api-v2"));
+        assert!(!mount_of("db").is_named_by_files("shop", "shop_web"));
     }
 
     #[test]
     fn volume_of_an_image_that_a_user_mounts_by_name_is_not_anonymous() {
         let volume = VolumeOwner::new("shop_db", 1, "x7k").volume_at("/data");
-        let mut mount = Mount::of_project_volume("shop", &volume, "/data");
-        assert!(!mount.is_anonymous_of("shop", "shop_db"));
+        let mount = Mount::of_project_volume("shop", &volume, "/data");
+        let mut spec = ServiceSpec::default();
+        assert!(!spec.has_as_anonymous("shop", &mount));
 
-        mount.mark_as_anonymous("shop", "shop_db");
+        spec.take_as_anonymous("shop", &mount);
+        spec.forget_facts();
 
-        assert!(mount.is_anonymous_of("shop", "shop_db"));
+        assert!(spec.has_as_anonymous("shop", &mount));
     }
 
     #[test]

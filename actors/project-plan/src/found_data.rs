@@ -32,7 +32,14 @@ impl StoredProject {
 
         let mut specs = request.services.iter().filter_map(|service| service.spec.as_ref());
         self.data.complete_until_unix_nanos.is_some()
-            || specs.any(|spec| !self.knows_service(spec.name()))
+            || specs
+                .any(|spec| !self.knows_service(spec.name()) || self.has_left_copies(spec.name()))
+    }
+
+    /// Whether a removed global service has anonymous volumes. Only the nodes know where, and they may have to be renewed.
+    fn has_left_copies(&self, service: &str) -> bool {
+        !self.deployed.contains(service)
+            && self.data.per_node_uses.iter().any(|one| one.service == service)
     }
 
     /// Returns what the store lacks of the notes and volumes that the nodes have `listed`.

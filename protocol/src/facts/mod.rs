@@ -35,6 +35,7 @@ impl ComposeService {
         self.stops_for_backup = other.stops_for_backup;
         self.hook_volumes.clone_from(&other.hook_volumes);
         self.has_default_restart = other.has_default_restart;
+        self.inherited_volumes.clone_from(&other.inherited_volumes);
     }
 }
 

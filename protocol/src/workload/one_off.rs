@@ -43,7 +43,7 @@ impl StartRunRequest {
         // An empty policy has the condition NONE, so the command runs once.
         task.restart = Some(RestartPolicy::default());
         isolate_from_traffic(&mut task, alias_in_stack(source, &name), &options);
-        give_own_anonymous_volumes(&mut task, service);
+        give_own_anonymous_volumes(&mut task, source, service);
         self.adapt_placement(&mut task);
 
         if let Some(container) = task.container_mut() {
@@ -163,13 +163,14 @@ fn isolate_from_traffic(task: &mut TaskSpec, own_alias: Option<&str>, options: &
     }
 }
 
-/// Gives the job new anonymous volumes, as Compose does. Those of the service belong to its containers.
-fn give_own_anonymous_volumes(task: &mut TaskSpec, service: &Service) {
+/// Gives the job new anonymous volumes, as Compose does. Those of the service belong to its containers. `source` is the
+/// spec from which the task was copied.
+fn give_own_anonymous_volumes(task: &mut TaskSpec, source: &ServiceSpec, service: &Service) {
     let facts = service.spec.facts();
     let Some(container) = task.container_mut() else { return };
 
     for mount in &mut container.mounts {
-        if mount.is_anonymous_of(&facts.project, service.name()) {
+        if service.spec.has_as_anonymous(&facts.project, mount) || source.has_inherited(mount) {
             mount.make_temporary();
         }
     }

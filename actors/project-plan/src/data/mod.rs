@@ -165,7 +165,9 @@ pub fn record_after_removal(running: &Running, cluster: &DataSnapshot) -> Option
     record.restarts.clear();
     reserved_ids::reserve_ids_of_removed(&mut record, running, cluster);
 
-    let has_volumes = !record.own_volumes.is_empty() || !record.reserved_service_ids.is_empty();
+    let has_volumes = !record.own_volumes.is_empty()
+        || !record.reserved_service_ids.is_empty()
+        || !record.per_node_uses.is_empty();
     let is_needed = record.is_protected || !record.uses.is_empty() || has_volumes;
     is_needed.then_some(record)
 }
@@ -192,6 +194,7 @@ fn with_deployed(running: &Running, cluster: &DataSnapshot) -> ProjectData {
 
     let mut users = BTreeSet::from_iter(record.uses.iter().map(|one| &one.service));
     users.extend(record.reserved_service_ids.keys());
+    users.extend(record.per_node_uses.iter().map(|one| &one.service));
     record.images.retain(|service, _| users.contains(service));
     record.service_files.retain(|service, _| running.contains_key(service));
 

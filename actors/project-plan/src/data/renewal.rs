@@ -4,8 +4,9 @@
 //! so one is renewed only if the new image has files for it. Its earlier files are set aside.
 
 use protocol::{
-    swarm::{ProjectData, ProjectFacts, VolumeRenewal},
-    wire::ServiceSpec,
+    local_volume::DOCKER,
+    swarm::{DataUse, LocalVolume, ProjectData, ProjectFacts, VolumeRenewal, data_use::Kind},
+    wire::{ServiceSpec, service_spec::Mode},
 };
 use rollout::{plan::data::DataSnapshot, planner::Running};
 
@@ -32,9 +33,28 @@ pub fn renewal_of(
 
         if filled_paths.contains(&mount.target) && !is_declared && !is_in_use {
             volumes.extend(cluster.anonymous_copies.get(volume).into_iter().flatten().cloned());
+            volumes.extend(unbound_copies(facts, volume));
         }
     }
     (!volumes.is_empty()).then(|| VolumeRenewal { service: service.to_owned(), volumes })
+}
+
+/// Returns the copies of a volume that only the nodes know, as those of a global service.
+fn unbound_copies(facts: &ProjectFacts, volume: &str) -> Vec<LocalVolume> {
+    let Some(found) = facts.data.as_ref().and_then(|data| data.found.as_ref()) else {
+        return Vec::new();
+    };
+
+    let mut copies = Vec::new();
+    for copy in found.volumes.iter().filter(|copy| copy.name == volume) {
+        copies.push(LocalVolume {
+            name: copy.name.clone(),
+            node_id: copy.node_id.clone(),
+            executor: DOCKER.to_owned(),
+            ..Default::default()
+        });
+    }
+    copies
 }
 
 /// Records the image that fills each anonymous volume which is new, or among the `renewals`.
@@ -50,22 +70,49 @@ pub fn record_first_images(
 
     for spec in wanted.iter().filter(|spec| !spec.is_placeholder()) {
         for (volume, image) in images_by_volume(spec) {
-            let is_empty = !cluster.bound_volumes.contains_key(&volume) || is_renewed(&volume);
-            if is_empty || !record.first_images.contains_key(&volume) {
+            let exists = cluster.bound_volumes.contains_key(&volume)
+                || record.per_node_uses.iter().any(|one| one.location == volume);
+
+            if !exists || is_renewed(&volume) || !record.first_images.contains_key(&volume) {
                 record.first_images.insert(volume, image);
             }
         }
+        record_per_node_uses(record, spec);
     }
 }
 
 /// Takes the deployed image for the first one where none is recorded, and forgets the volumes that are no longer used.
 pub(super) fn complete_first_images(record: &mut ProjectData, running: &Running) {
-    for (volume, image) in with_containers(running).flat_map(images_by_volume) {
-        record.first_images.entry(volume).or_insert(image);
+    for spec in with_containers(running) {
+        for (volume, image) in images_by_volume(spec) {
+            record.first_images.entry(volume).or_insert(image);
+        }
+        record_per_node_uses(record, spec);
     }
 
-    let uses = &record.uses;
+    let uses = Vec::from_iter(record.uses.iter().chain(&record.per_node_uses));
     record.first_images.retain(|volume, _| uses.iter().any(|one| one.location == *volume));
+}
+
+/// Lists the anonymous volumes of a global service. A preview lists none, because its deployer could never delete them.
+fn record_per_node_uses(record: &mut ProjectData, spec: &ServiceSpec) {
+    record.per_node_uses.retain(|one| one.service != spec.name());
+    if !matches!(spec.mode, Some(Mode::Global(_))) || record.is_disposable() {
+        return;
+    }
+
+    let facts = spec.facts();
+    let mounts = spec.task.iter().flat_map(|task| task.binding_mounts());
+    for mount in mounts.filter(|mount| spec.has_as_anonymous(&facts.project, mount)) {
+        record.per_node_uses.push(DataUse {
+            service: spec.name().to_owned(),
+            target: mount.target.trim_end_matches('/').to_owned(),
+            kind: Kind::Volume.into(),
+            location: mount.source.clone(),
+            subpath: None,
+        });
+    }
+    record.per_node_uses.sort_by(|one, other| one.service.cmp(&other.service));
 }
 
 fn images_by_volume(spec: &ServiceSpec) -> Vec<(String, String)> {
@@ -90,11 +137,12 @@ fn mounts_volume(spec: &ServiceSpec, volume: &str) -> bool {
 mod tests {
     use protocol::{
         anonymous_volume::name_in_files,
-        swarm::{ImagePaths, LocalVolume, ServiceFacts},
-        wire::{ContainerSpec, Mount, Service, task_spec::Runtime},
+        swarm::{DataFacts, FoundVolume, ImagePaths, ServiceFacts},
+        wire::{ContainerSpec, GlobalService, Mount, Service, task_spec::Runtime},
     };
 
     use super::*;
+    use crate::data::record_after_removal;
 
     const PATH: &str = "/node_modules";
 
@@ -151,6 +199,30 @@ mod tests {
         cluster.record.images.insert("shop_web".into(), ImagePaths { paths: vec![PATH.into()] });
 
         assert!(!is_renewed("app:2", PATH, &Running::new(), &cluster));
+    }
+
+    #[test]
+    fn global_service_is_renewed_on_each_node_that_has_its_volume() {
+        let global =
+            |image| ServiceSpec { mode: Some(Mode::Global(GlobalService {})), ..web(image) };
+        let deployed = Service { spec: Some(global("app:1")), ..Default::default() };
+        let running = Running::from([("shop_web".to_owned(), deployed)]);
+        let record = record_after_removal(&running, &DataSnapshot::default()).unwrap();
+        let cluster = DataSnapshot { record, ..Default::default() };
+
+        let mut data = DataFacts::default();
+        data.found.get_or_insert_default().volumes.extend(["m1", "w1"].map(|node| FoundVolume {
+            name: name_in_files("shop", "web", PATH),
+            node_id: node.into(),
+            ..Default::default()
+        }));
+        let of_web = ServiceFacts { filled_paths: vec![PATH.into()], ..Default::default() };
+        let services = [("shop_web".to_owned(), of_web)].into();
+        let facts = ProjectFacts { services, data: Some(data.into()), ..Default::default() };
+
+        let renewal = renewal_of(&global("app:2"), &facts, &Running::new(), &cluster);
+
+        assert_eq!(renewal.unwrap().volumes.len(), 2);
     }
 
     #[test]

@@ -142,7 +142,7 @@ fn files_for_anonymous_volumes(
 
         let owner = service.spec.name().to_owned();
         let Some(container) = service.spec.container_mut() else { continue };
-        container.mounts.retain(|mount| mount.is_anonymous_of(&stack.name, &owner));
+        container.mounts.retain(|mount| mount.is_named_by_files(&stack.name, &owner));
     }
     Ok(Some(request::project_from_files(&stack)))
 }

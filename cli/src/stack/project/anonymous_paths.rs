@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use compose::Stack;
 use protocol::{
     cluster_image,
-    finding::Finding,
+    finding::{Finding, FindingCode},
     swarm::{GetStackResponse, ImagePaths, ProjectData, ProjectFacts},
     wire::{Service, ServiceSpec},
 };
@@ -21,6 +21,7 @@ use swarm_client::{
 
 use super::local_engine;
 use crate::{
+    accept,
     new_images::{self, PullManner},
     stack::options::DeployOptions,
 };
@@ -88,28 +89,48 @@ impl<'p> AnonymousPaths<'p> {
         AssignedVolumes { services, findings }
     }
 
-    /// Returns what the images of a prepared stack declare. Where `volumes_from` needs that and this machine cannot
-    /// tell, a node is asked.
+    /// Fails if a selected service would leave data behind, and the flags do not accept that.
+    pub(super) fn check(&self, assigned: &AssignedVolumes, stack: &Stack) -> Result<(), Error> {
+        let acceptance = &self.options.acceptance;
+        let leaving = acceptance.service_names(&self.project);
+        let stops = |finding: &&Finding| {
+            finding.code == FindingCode::DataLeftBehind.name()
+                && stack.service(&finding.subject).is_some()
+                && !leaving.contains(&finding.subject)
+                && !self.record.is_disposable()
+        };
+
+        let harms = assigned.findings.iter().filter(stops).cloned().map(Finding::as_harm);
+        accept::check(&Vec::from_iter(harms), &acceptance.harms.codes)
+    }
+
+    /// Returns what the images of a prepared stack declare. Where the `assumed` volumes or `volumes_from` depend on that
+    /// and this machine cannot tell, a node is asked.
     pub(super) async fn images(
         &self,
         client: &Client,
         stack: &Stack,
         facts: &ProjectFacts,
+        assumed: &AssignedVolumes,
     ) -> Result<BTreeMap<String, ImagePaths>, Error> {
         let mut images = facts.data.as_ref().map(|data| data.images.clone()).unwrap_or_default();
         if self.options.manner.dry_run {
             return Ok(images);
         }
 
-        for source in self.written.iter().flat_map(|service| &service.sources) {
-            let Some(service) = stack.service(&source.service) else { continue };
-            if images.contains_key(&source.service) {
-                continue;
-            }
+        for (written, assigned) in self.written.iter().zip(&assumed.services) {
+            let name = written.spec.name();
+            let mut sources = self.written.iter().flat_map(|service| &service.sources);
+            let is_needed = written != assigned || sources.any(|source| source.service == name);
 
-            let spec = started(&service.spec);
-            let declared = new_images::declared_volumes(client, &spec, self.pull_manner()).await?;
-            images.extend(declared.map(|paths| (source.service.clone(), paths)));
+            if let Some(service) = stack.service(name)
+                && is_needed
+                && !images.contains_key(name)
+            {
+                let spec = started(&service.spec);
+                let declared = new_images::declared_volumes(client, &spec, self.pull_manner());
+                images.extend(declared.await?.map(|paths| (name.to_owned(), paths)));
+            }
         }
         Ok(images)
     }

@@ -68,7 +68,7 @@ pub(super) fn add_to_sharers(facts: &mut BTreeMap<String, ServiceFacts>, stack: 
 /// Whether a volume stands for an anonymous one in the files of a service, in any of its slots.
 fn is_anonymous_in(service: &StackService, stack: &str, volume: &str) -> bool {
     let mounts = service.spec.container().into_iter().flat_map(|container| &container.mounts);
-    let mut anonymous = mounts.filter(|mount| mount.is_anonymous_of(stack, service.spec.name()));
+    let mut anonymous = mounts.filter(|mount| service.spec.has_as_anonymous(stack, mount));
 
     anonymous.any(|mount| is_in_series(mount.first_volume(), volume))
 }

@@ -114,8 +114,9 @@ pub(super) async fn prepare(
 
     // The mounts are planned before the images are built. If these declare other volumes than the last ones, and that
     // changes a mount, the plan is made again.
-    let images = Box::pin(anonymous.images(client, stack, &prepared.facts)).await?;
+    let images = Box::pin(anonymous.images(client, stack, &prepared.facts, &assumed)).await?;
     let assigned = anonymous.assign(&images);
+    anonymous.check(&assigned, stack)?;
     if assigned != assumed {
         *stack = *written;
         findings.truncate(earlier_findings);

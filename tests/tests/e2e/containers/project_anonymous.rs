@@ -11,15 +11,15 @@ fn machine_with_database() -> Machine {
     machine
 }
 
-/// Builds the image `app:VERSION`, which has its version in `/modules/version`.
+/// Builds the image `app:dev` again, with a version in `/modules/version`.
 fn build_app(machine: &Machine, version: &str) {
     machine.write("app/version", version);
     machine.write("app/Dockerfile", &format!("FROM {IMAGE}\nCOPY version /modules/version"));
 
     let context = machine.folder.path().join("app");
-    machine.engine.docker(&format!("build --tag app:{version} {}", context.display()));
+    machine.engine.docker(&format!("build --tag app:dev {}", context.display()));
     machine.write_services(&format!(
-        "web: {{{QUICK}, image: 'app:{version}', volumes: [/modules, /uploads]}}"
+        "web: {{{QUICK}, image: 'app:dev', volumes: [/modules, /uploads]}}"
     ));
 }
 

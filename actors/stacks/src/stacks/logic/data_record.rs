@@ -158,6 +158,7 @@ pub(super) fn note_removal(tx: &mut Transaction, project: &str) -> Result<(), st
 /// Drops a deleted volume from the records of removed projects, so that those of previews do not pile up.
 pub fn note_deleted_volume(tx: &mut Transaction, volume: &str) -> Result<(), store::Error> {
     forget_left_volume(tx, volume)?;
+    forget_per_node_volume(tx, volume)?;
 
     let owner = VolumeOwner::of_volume(volume);
     let is_named_after = |id: &str| owner.is_some_and(|owner| owner.service_id == id);
@@ -165,9 +166,7 @@ pub fn note_deleted_volume(tx: &mut Transaction, volume: &str) -> Result<(), sto
         let record = tx.project_data(project).unwrap_or_default();
         let has_volume = data_snapshot::volumes_in(&record).any(|own| own == volume)
             || record.reserved_service_ids.values().any(|id| is_named_after(id));
-        has_volume
-            && tx.state_version::<Stack>(project).is_none()
-            && !data_snapshot::is_deployed(tx, project)
+        has_volume && is_removed(tx, project)
     };
 
     let projects = tx.project_names().into_iter().filter(is_concerned);
@@ -176,6 +175,28 @@ pub fn note_deleted_volume(tx: &mut Transaction, volume: &str) -> Result<(), sto
         record.reserved_service_ids.retain(|_, id| !is_named_after(id));
         tx.put_project_data(&project, Some(&record))?;
 
+        store_remains(tx, &project, &Running::new())?;
+    }
+    Ok(())
+}
+
+fn is_removed(view: &View, project: &str) -> bool {
+    view.state_version::<Stack>(project).is_none() && !data_snapshot::is_deployed(view, project)
+}
+
+/// Stops listing a deleted anonymous volume of a global service.
+fn forget_per_node_volume(tx: &mut Transaction, volume: &str) -> Result<(), store::Error> {
+    let is_deleted = |one: &DataUse| one.location == volume;
+    let listing = tx.projects().find_map(|(project, record)| {
+        let record = record.data?;
+        record.per_node_uses.iter().any(is_deleted).then_some((project, record))
+    });
+    let Some((project, mut record)) = listing else { return Ok(()) };
+
+    record.per_node_uses.retain(|one| !is_deleted(one));
+    tx.put_project_data(&project, Some(&record))?;
+
+    if is_removed(tx, &project) {
         store_remains(tx, &project, &Running::new())?;
     }
     Ok(())

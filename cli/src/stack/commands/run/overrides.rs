@@ -98,7 +98,7 @@ impl Overrides {
         // The conversion has named the anonymous volumes, so that all runs would share them.
         let service = spec.name().to_owned();
         for mount in spec.container_mut().into_iter().flat_map(|container| &mut container.mounts) {
-            if mount.is_anonymous_of(name, &service) {
+            if mount.is_named_by_files(name, &service) {
                 mount.make_temporary();
             }
         }

@@ -68,6 +68,16 @@ pub fn location_of(mount: &Mount) -> &str {
     mount.first_volume()
 }
 
+fn kind_of(mount: &Mount, cluster: &DataSnapshot) -> Kind {
+    if mount.r#type() == Type::Bind {
+        Kind::NodePath
+    } else if cluster.sent_volumes.contains(&mount.source) {
+        Kind::SentFolder
+    } else {
+        Kind::Volume
+    }
+}
+
 impl<'s> ServiceMounts<'s> {
     pub(super) fn deployed(service: &'s Service, cluster: &DataSnapshot) -> Option<Self> {
         let spec = service.spec.as_ref()?;
@@ -106,7 +116,12 @@ impl<'s> ServiceMounts<'s> {
         };
 
         for mount in spec.container().into_iter().flat_map(|container| &container.mounts) {
-            mounts.add_mount(mount, names, cluster);
+            // The volume of an image stays one when the files begin to declare its path.
+            let is_of_image = spec.has_inherited(mount)
+                && !mount.is_per_slot()
+                && location_of(mount) == names.at(&mount.target);
+            let kind = if is_of_image { Kind::ImageVolume } else { kind_of(mount, cluster) };
+            mounts.add_mount(mount, kind);
         }
 
         // Outside a project, the leader decides whether these volumes are kept.
@@ -119,20 +134,7 @@ impl<'s> ServiceMounts<'s> {
         mounts
     }
 
-    fn add_mount(&mut self, mount: &Mount, names: &ImageVolumeNames<'_>, cluster: &DataSnapshot) {
-        // The volume of an image stays one when the files begin to declare its path.
-        let is_of_image =
-            mount.is_inherited_by(self.name) && location_of(mount) == names.at(&mount.target);
-
-        let kind = if mount.r#type() == Type::Bind {
-            Kind::NodePath
-        } else if is_of_image {
-            Kind::ImageVolume
-        } else if cluster.sent_volumes.contains(&mount.source) {
-            Kind::SentFolder
-        } else {
-            Kind::Volume
-        };
+    fn add_mount(&mut self, mount: &Mount, kind: Kind) {
         let subpath = mount.volume_options.as_ref().map_or("", |options| &options.subpath);
         let data_use = DataUse {
             subpath: Some(normalized(Path::new(subpath.trim_start_matches("./")))),

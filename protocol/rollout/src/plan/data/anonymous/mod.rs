@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use protocol::{
     container_option::Instruction,
-    finding::Finding,
+    finding::{Finding, FindingCode},
     image_volume::VolumeOwner,
     local_volume::SLOT_SUFFIX,
     swarm::{ImagePaths, ProjectData, Sticky, data_use::Kind},
@@ -58,44 +58,66 @@ struct EarlierVolume {
 }
 
 /// Gives the services the mounts with which their anonymous paths keep their data, and those that `volumes_from` takes
-/// from images. The findings name the volumes that a deployed service does not get.
+/// from images. The findings name the volumes that a service does not get. Those with the code `data-left-behind` must
+/// stop the deployment unless the user accepts them.
 pub fn assign(services: &mut [WrittenService], known: KnownVolumes<'_>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+
     for index in 0..services.len() {
         if services[index].spec.hook_owner().is_none() {
-            keep_earlier_volumes(services, index, known);
+            findings.extend(keep_earlier_volumes(services, index, known));
         }
     }
-    sharing::share_image_volumes(services, known)
+    findings.extend(sharing::share_image_volumes(services, known));
+    findings
 }
 
-fn keep_earlier_volumes(services: &mut [WrittenService], index: usize, known: KnownVolumes<'_>) {
+/// Gives one service its earlier volumes, and returns a finding for each path whose replicas cannot keep theirs.
+fn keep_earlier_volumes(
+    services: &mut [WrittenService],
+    index: usize,
+    known: KnownVolumes<'_>,
+) -> Vec<Finding> {
     let service = services[index].spec.name().to_owned();
+    let mut findings = Vec::new();
 
-    for (path, earlier) in known.earlier_volumes(&service) {
+    for (path, earlier) in known.earlier_volumes(&services[index].spec) {
         let spec = &services[index].spec;
         let is_declared = known.declares(&service, &path);
 
         match mount_at(spec, &path).cloned() {
             Some(written) if written.is_named_by_files(known.project, &service) => {
-                // The volumes that an image gives to several slots or nodes have no name in common.
-                let has_many = written.is_per_slot() || is_global(spec);
-                let is_left_to_image = has_many && is_declared && keeps_image_volumes(spec);
+                // No mount can name the volumes that an image has given to several slots, so only an image keeps them.
+                let needs_image = written.is_per_slot() && !earlier.needs_mount;
+                let is_left_to_image = needs_image && is_declared && keeps_image_volumes(spec);
 
                 if written.first_volume() != earlier.name {
                     rename(services, &written, &earlier.name, &service, known.project);
-                    if is_left_to_image {
-                        unmount(&mut services[index].spec, &written.target);
-                    }
+                }
+                if is_left_to_image {
+                    unmount(&mut services[index].spec, &written.target);
+                } else if needs_image && !known.has_single_replica(&service) {
+                    findings.push(left_by_replicas(&service, &path));
                 }
             }
             None if earlier.needs_mount && is_declared => {
-                let mount = own_mount(spec, &earlier.name, &path, known.project);
-                add_mount(services, &service, &mount, known.project);
+                add_own_mount(services, index, &earlier.name, &path, known.project);
             }
             // The plan of the data judges any other change.
             Some(_) | None => {}
         }
     }
+    findings
+}
+
+fn left_by_replicas(service: &str, path: &str) -> Finding {
+    let statement = format!(
+        "{path} keeps its data only in the first replica, because the new image no longer declares \
+         the volumes of the others"
+    );
+    let remedy = format!("to use that data, deploy an image with `VOLUME {path}`");
+
+    FindingCode::DataLeftBehind.of_service(service, statement).with_remedy(remedy)
 }
 
 impl KnownVolumes<'_> {
@@ -108,10 +130,16 @@ impl KnownVolumes<'_> {
         self.image(service).is_some_and(|image| image.declares(path))
     }
 
+    fn has_single_replica(&self, service: &str) -> bool {
+        let deployed = self.running.get(service).and_then(|deployed| deployed.spec.as_ref());
+        deployed.and_then(ServiceSpec::replicas) == Some(1)
+    }
+
     /// Returns the anonymous volumes of a service, by their paths. A deployed spec has precedence over the record.
-    fn earlier_volumes(&self, service: &str) -> BTreeMap<String, EarlierVolume> {
+    fn earlier_volumes(&self, wanted: &ServiceSpec) -> BTreeMap<String, EarlierVolume> {
+        let service = wanted.name();
         let Some(deployed) = self.running.get(service) else {
-            return self.recorded_volumes(service);
+            return self.recorded_volumes(wanted);
         };
         let mut volumes = BTreeMap::new();
 
@@ -121,23 +149,39 @@ impl KnownVolumes<'_> {
             }
         }
 
-        for mount in deployed.spec.iter().flat_map(mounts) {
-            if mount.is_anonymous_of(self.project, service) {
-                let name = mount.first_volume().to_owned();
-                volumes.insert(normal(&mount.target), EarlierVolume { name, needs_mount: true });
-            }
+        let Some(spec) = &deployed.spec else { return volumes };
+        for mount in mounts(spec).iter().filter(|mount| spec.has_as_anonymous(self.project, mount))
+        {
+            let name = mount.first_volume().to_owned();
+            volumes.insert(normal(&mount.target), EarlierVolume { name, needs_mount: true });
         }
         volumes
     }
 
-    fn recorded_volumes(&self, service: &str) -> BTreeMap<String, EarlierVolume> {
+    /// Returns the anonymous volumes of a service that has been removed, by their paths.
+    fn recorded_volumes(&self, wanted: &ServiceSpec) -> BTreeMap<String, EarlierVolume> {
+        let service = wanted.name();
         let mut volumes = BTreeMap::new();
 
-        for one in self.record.uses.iter().filter(|one| one.service == service) {
+        // No use records the volumes that an image has given to several replicas, but their service gets its ID back.
+        if let Some(id) = self.record.reserved_service_ids.get(service)
+            && let Some(image) = self.record.images.get(service)
+            && !is_global(wanted)
+        {
+            for path in &image.paths {
+                let name = VolumeOwner::new(service, 1, id).volume_at(path);
+                volumes.insert(normal(path), EarlierVolume { name, needs_mount: false });
+            }
+        }
+
+        let uses = self.record.uses.iter().chain(&self.record.per_node_uses);
+        for one in uses.filter(|one| one.service == service) {
             if one.is_anonymous(self.project) {
                 let name = one.location.clone();
                 let needs_mount = one.kind() != Kind::ImageVolume;
                 volumes.insert(one.target.clone(), EarlierVolume { name, needs_mount });
+            } else {
+                volumes.remove(&one.target);
             }
         }
         volumes
@@ -170,14 +214,18 @@ fn rename(
     owner: &str,
     project: &str,
 ) {
-    for service in services {
-        let is_owner = service.spec.name() == owner;
-        let Some(container) = service.spec.container_mut() else { continue };
+    let renamed = Mount { source: earlier_name.to_owned(), ..written.clone() };
 
+    for WrittenService { spec, .. } in services {
+        let is_owner = spec.name() == owner;
+        if is_owner {
+            spec.take_as_anonymous(project, &renamed);
+        }
+
+        let suffix = if is_owner && written.is_per_slot() { SLOT_SUFFIX } else { "" };
+        let Some(container) = spec.container_mut() else { continue };
         for mount in container.mounts.iter_mut().filter(|mount| mount.source == written.source) {
-            let suffix = if is_owner && mount.is_per_slot() { SLOT_SUFFIX } else { "" };
             mount.source = format!("{earlier_name}{suffix}");
-            mount.mark_as_anonymous(project, owner);
         }
     }
 }
@@ -188,13 +236,22 @@ fn unmount(spec: &mut ServiceSpec, target: &str) {
     }
 }
 
-/// Returns the mount of an anonymous volume of a service. `volume` is its name in the first slot.
-fn own_mount(spec: &ServiceSpec, volume: &str, path: &str, project: &str) -> Mount {
+/// Gives a service an anonymous volume, and returns its mount. `volume` is its name in the first slot.
+fn add_own_mount(
+    services: &mut [WrittenService],
+    index: usize,
+    volume: &str,
+    path: &str,
+    project: &str,
+) -> Mount {
+    let spec = &mut services[index].spec;
+    let service = spec.name().to_owned();
     let has_several_replicas = spec.replicas().is_some_and(|replicas| replicas > 1);
     let suffix = if has_several_replicas { SLOT_SUFFIX } else { "" };
 
-    let mut mount = Mount::of_project_volume(project, &format!("{volume}{suffix}"), &normal(path));
-    mount.mark_as_anonymous(project, spec.name());
+    let mount = Mount::of_project_volume(project, &format!("{volume}{suffix}"), &normal(path));
+    spec.take_as_anonymous(project, &mount);
+    add_mount(services, &service, &mount, project);
     mount
 }
 

@@ -7,7 +7,7 @@ use protocol::{
 };
 
 use super::{
-    KnownVolumes, VolumeSource, WrittenService, add_mount, mount_at, mounts, normal, own_mount,
+    KnownVolumes, VolumeSource, WrittenService, add_mount, add_own_mount, mount_at, mounts, normal,
 };
 
 /// A path that the image of a source declares, and at which the sharing service mounts nothing.
@@ -46,8 +46,9 @@ fn share_from(
 
     for path in known.image(&source.service).into_iter().flat_map(|image| &image.paths) {
         // The files have shared what they mount at the path.
-        let is_covered = mount_at(&services[owner].spec, path)
-            .is_some_and(|mount| !mount.is_anonymous_of(known.project, &source.service));
+        let of_owner = &services[owner].spec;
+        let is_covered = mount_at(of_owner, path)
+            .is_some_and(|mount| !of_owner.has_as_anonymous(known.project, mount));
         if is_covered || mount_at(&services[sharer].spec, path).is_some() {
             continue;
         }
@@ -74,29 +75,29 @@ fn provide_volume(
     known: KnownVolumes<'_>,
 ) -> Mount {
     let WrittenService { key, spec, .. } = &services[owner];
-    let name = spec.name().to_owned();
     if let Some(mount) = mount_at(spec, path) {
         return mount.clone();
     }
 
-    let existing = match known.running.get(&name) {
+    let existing = match known.running.get(spec.name()) {
         Some(deployed) => known.image_volume(deployed, path),
-        None => known.recorded_volumes(&name).remove(&normal(path)).map(|volume| volume.name),
+        None => known.recorded_volumes(spec).remove(&normal(path)).map(|volume| volume.name),
     };
     if let Some(volume) = existing {
         return Mount::of_project_volume(known.project, &volume, &normal(path));
     }
 
-    let mount = own_mount(spec, &name_in_files(known.project, key, path), path, known.project);
-    add_mount(services, &name, &mount, known.project);
-    mount
+    let volume = name_in_files(known.project, key, path);
+    add_own_mount(services, owner, &volume, path, known.project)
 }
 
 impl SharedPath<'_> {
     /// Says why the sharing service stays without the volume.
     fn obstacle(&self, known: KnownVolumes<'_>) -> Option<Finding> {
         let sharer = self.sharer.spec.name();
-        let remedy = if known.earlier_volumes(sharer).contains_key(&normal(self.path)) {
+        let own_volumes = known.earlier_volumes(&self.sharer.spec);
+
+        let remedy = if own_volumes.contains_key(&normal(self.path)) {
             "it has data of its own there; to share the path, mount one named volume in both"
         } else if self.was_deployed_without(known) && !self.sharer.is_recreated {
             "to mount it, deploy the service once with --force-recreate"

@@ -31,6 +31,10 @@ fn in_files() -> Mount {
     Mount::of_project_volume("shop", &name_in_files("shop", "db", PATH), PATH)
 }
 
+fn per_slot() -> Mount {
+    Mount { source: in_files().source + SLOT_SUFFIX, ..in_files() }
+}
+
 fn of_image() -> String {
     VolumeOwner::new("shop_db", 1, "x7k").volume_at(PATH)
 }
@@ -55,6 +59,21 @@ fn assigned(
         KnownVolumes { project: "shop", record: &record, running: &running, images },
     );
     services
+}
+
+/// The files declare the path for replicas that have had volumes of their image. The new image declares `paths`.
+fn assigned_to_removed_replicas(paths: Vec<String>) -> (WrittenService, Vec<Finding>) {
+    let mut record = ProjectData::default();
+    record.images.insert("shop_db".into(), ImagePaths { paths: vec![PATH.into()] });
+    record.reserved_service_ids.insert("shop_db".into(), "x7k".into());
+
+    let images = &BTreeMap::from([("shop_db".to_owned(), ImagePaths { paths })]);
+    let running = &Running::new();
+    let mut services = vec![written("db", vec![per_slot()])];
+
+    let findings =
+        assign(&mut services, KnownVolumes { project: "shop", record: &record, running, images });
+    (services.remove(0), findings)
 }
 
 fn volume(service: &WrittenService) -> Option<String> {
@@ -95,11 +114,33 @@ fn removed_service_finds_its_volume_in_the_record() {
 
 #[test]
 fn replicas_keep_the_volumes_of_their_image() {
-    let per_slot = Mount { source: in_files().source + SLOT_SUFFIX, ..in_files() };
-
-    let after = assigned(vec![written("db", vec![per_slot])], &[written("db", vec![])], vec![]);
+    let after = assigned(vec![written("db", vec![per_slot()])], &[written("db", vec![])], vec![]);
 
     assert_eq!(volume(&after[0]), None);
+}
+
+#[test]
+fn removed_replicas_keep_the_volumes_of_their_image() {
+    let (after, findings) = assigned_to_removed_replicas(vec![PATH.into()]);
+
+    assert_eq!(volume(&after), None);
+    assert!(findings.is_empty());
+}
+
+#[test]
+fn image_that_drops_the_volumes_of_replicas_leaves_data_behind() {
+    let (after, findings) = assigned_to_removed_replicas(Vec::new());
+
+    assert_eq!(volume(&after), Some(of_image() + SLOT_SUFFIX));
+    assert_eq!(findings, [left_by_replicas("shop_db", PATH)]);
+}
+
+#[test]
+fn replicas_keep_the_mounts_that_they_have_inherited() {
+    let (deployed, _) = assigned_to_removed_replicas(Vec::new());
+    let deployed = [deployed];
+
+    assert_eq!(assigned(vec![written("db", vec![per_slot()])], &deployed, vec![]), deployed);
 }
 
 #[test]
