@@ -22,9 +22,9 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 /// The bytes of a file, in short.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct FileContent {
-    bytes: u64,
-    checksum: Vec<u8>,
+pub(crate) struct FileContent {
+    pub(crate) bytes: u64,
+    pub(crate) checksum: Vec<u8>,
 }
 
 impl FileContent {
@@ -49,24 +49,70 @@ impl FileContent {
         }
     }
 
-    /// Whether a file has this content. Blocks.
-    pub(super) fn is_in(&self, path: &Path) -> io::Result<bool> {
-        Ok(fs::metadata(path)?.len() == self.bytes && Self::of(path)?.as_ref() == Some(self))
+    /// Whether a file can be read, and has this content. Blocks.
+    pub(super) fn is_in(&self, path: &Path) -> bool {
+        let has_length = fs::metadata(path).is_ok_and(|found| found.len() == self.bytes);
+        has_length && Self::of(path).is_ok_and(|found| found.as_ref() == Some(self))
     }
 }
 
 /// The file to which some saved journals belong.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct JournalBase {
-    pub(super) content: Option<FileContent>,
+pub(crate) struct JournalBase {
+    pub(crate) content: Option<FileContent>,
     /// When the journals were saved.
-    pub(super) saved_at: SystemTime,
+    pub(crate) saved_at: SystemTime,
     /// The modification time of the file when its container ended.
-    pub(super) modified_at_exit: SystemTime,
+    pub(crate) modified_at_exit: SystemTime,
     /// The folder with the journals, which is named after the last file that was found with this content.
-    pub(super) folder: PathBuf,
+    pub(crate) folder: PathBuf,
     /// The modification time of that file.
-    pub(super) modified: SystemTime,
+    pub(crate) modified: SystemTime,
+}
+
+/// The file that a path has now.
+pub(crate) struct PresentFile<'f> {
+    /// The folder for its journals, which is named after its inode.
+    pub(crate) folder: &'f Path,
+    pub(crate) has_folder: bool,
+    pub(crate) modified: SystemTime,
+}
+
+/// What becomes of the journals that were saved for a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum JournalFate {
+    /// The present file has them already.
+    Kept,
+    /// The present file has come with its own journals or with none, as from a restore.
+    Superseded,
+    /// The present file is a copy, and gets them.
+    Inherited,
+    /// They would damage the present file, and are kept aside.
+    Outdated,
+}
+
+impl JournalBase {
+    /// Decides whether a file gets the recorded journals. `has_content` reads the file, and so is called only if that decides.
+    pub(crate) fn fate(
+        &self,
+        file: &PresentFile<'_>,
+        has_content: impl FnOnce(&FileContent) -> bool,
+    ) -> JournalFate {
+        if self.describes(file) {
+            JournalFate::Kept
+        } else if file.has_folder && file.folder != self.folder {
+            JournalFate::Superseded
+        } else if self.content.as_ref().is_some_and(has_content) {
+            JournalFate::Inherited
+        } else {
+            JournalFate::Outdated
+        }
+    }
+
+    /// Whether the record is about this very file, unchanged.
+    pub(super) fn describes(&self, file: &PresentFile<'_>) -> bool {
+        file.folder == self.folder && file.modified == self.modified
+    }
 }
 
 /// Where the [`JournalBase`] for one path is stored.
@@ -97,6 +143,34 @@ impl BaseRecord {
         match fs::remove_file(self.store.join(&self.name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn journals_go_only_to_a_file_with_their_content_and_without_its_own() {
+        let modified = SystemTime::UNIX_EPOCH;
+        let base = JournalBase {
+            content: Some(FileContent { bytes: 1, checksum: vec![1] }),
+            saved_at: modified,
+            modified_at_exit: modified,
+            folder: "first".into(),
+            modified,
+        };
+
+        for (folder, has_folder, has_content, fate) in [
+            ("first", true, true, JournalFate::Kept),
+            ("second", true, true, JournalFate::Superseded),
+            ("second", false, true, JournalFate::Inherited),
+            ("second", false, false, JournalFate::Outdated),
+        ] {
+            let file = PresentFile { folder: Path::new(folder), has_folder, modified };
+
+            assert_eq!(base.fate(&file, |_| has_content), fate);
         }
     }
 }

@@ -17,7 +17,7 @@ use nix::fcntl::OFlag;
 use protocol::project_path::FILE_NAME;
 
 use super::{
-    journal_base::{BaseRecord, FileContent, JournalBase},
+    journal_base::{BaseRecord, FileContent, JournalBase, JournalFate, PresentFile},
     journal_folder::{FileAtExit, JOURNAL_ENDINGS, JournalAttributes, JournalFolder, change_time},
 };
 
@@ -129,15 +129,16 @@ impl JournaledFile {
 
     /// Returns the folder that keeps the journals of the last container on this path, if the file has other content by now.
     pub(crate) fn set_aside_outdated_journals(&self) -> io::Result<Option<PathBuf>> {
-        let Some(base) = self.base.as_ref().and_then(BaseRecord::load) else { return Ok(None) };
-        let journals = self.unclaimed_journals(&base);
-        if journals.is_empty() {
+        let Some(base) = self.base_with_journals() else { return Ok(None) };
+
+        // A file with the same content has taken the journals already.
+        if base.fate(&self.look()?, |_| false) != JournalFate::Outdated {
             return Ok(None);
         }
 
         // Those of another inode stay, because they follow their file if that has only moved.
         if base.folder == self.folder.path() {
-            for journal in journals {
+            for journal in self.folder.journals() {
                 let mut aside = journal.clone().into_os_string();
                 aside.push(".outdated");
                 fs::rename(journal, aside)?;
@@ -188,37 +189,36 @@ impl JournaledFile {
 
     /// Returns the record for this path, if it is about the present file.
     fn present_base(&self) -> Option<JournalBase> {
-        self.base.as_ref()?.load().filter(|base| self.is_described_by(base))
+        let file = self.look().ok()?;
+        self.base.as_ref()?.load().filter(|base| base.describes(&file))
     }
 
-    fn is_described_by(&self, base: &JournalBase) -> bool {
-        base.folder == self.folder.path() && self.modified().ok() == Some(base.modified)
+    fn look(&self) -> io::Result<PresentFile<'_>> {
+        let folder = self.folder.path();
+        Ok(PresentFile { folder, has_folder: folder.exists(), modified: self.modified()? })
     }
 
-    /// Returns the journals of a record, unless the present file has them already, or has come with its own, as from a restore.
-    fn unclaimed_journals(&self, base: &JournalBase) -> Vec<PathBuf> {
-        let has_own_folder = base.folder != self.folder.path() && self.folder.path().exists();
-        if self.is_described_by(base) || has_own_folder {
-            return Vec::new();
-        }
+    /// Returns the record for this path, if its journals still exist.
+    fn base_with_journals(&self) -> Option<JournalBase> {
+        let base = self.base.as_ref()?.load()?;
+        let has_journals = !JournalFolder::new(base.folder.clone()).journals().is_empty();
 
-        JournalFolder::new(base.folder.clone()).journals()
+        has_journals.then_some(base)
     }
 
     /// Gives the file the journals that were saved for its path, if it is another file with the same content. Blocks.
     fn take_journals_of_original(&self) -> io::Result<()> {
         let Some(record) = &self.base else { return Ok(()) };
-        let Some(base) = record.load() else { return Ok(()) };
-        let Some(content) = &base.content else { return Ok(()) };
+        let Some(base) = self.base_with_journals() else { return Ok(()) };
 
-        let journals = self.unclaimed_journals(&base);
-        let modified = self.modified()?;
-        if journals.is_empty() || !content.is_in(&self.file)? {
+        let file = self.look()?;
+        let modified = file.modified;
+        if base.fate(&file, |content| content.is_in(&self.file)) != JournalFate::Inherited {
             return Ok(());
         }
 
         // After a crash between these steps, the journals are either valid, or the next call repeats the steps.
-        for journal in journals {
+        for journal in JournalFolder::new(base.folder.clone()).journals() {
             let journal = File::open(journal)?;
             journal.set_modified(modified)?;
             journal.sync_all()?;

@@ -5,7 +5,7 @@ pub(crate) mod awaited_paths;
 pub(crate) mod cdi;
 pub(crate) mod devices;
 pub(crate) mod folder_places;
-mod journal_base;
+pub(crate) mod journal_base;
 pub(crate) mod journal_download;
 pub(crate) mod journal_folder;
 pub(crate) mod journals;
