@@ -29,6 +29,6 @@ pub use self::{
     },
     diagnostic::{Diagnostic, Place, folded},
     load::{Options, Project, is_no_file_error, load, load_as_compose, variables::VariableUse},
-    preparation::is_empty_folder,
+    preparation::{is_empty_folder, lacks_files},
     selection::Dependencies,
 };

@@ -147,6 +147,12 @@ pub fn is_empty_folder(path: &Path) -> bool {
     })
 }
 
+/// Whether a path is missing, or is a folder with nothing but placeholders such as `.gitkeep`.
+pub fn lacks_files(path: &Path) -> bool {
+    let is_missing = path.try_exists().is_ok_and(|exists| !exists);
+    is_missing || (is_empty_folder(path) && !has_dotfiles(path))
+}
+
 /// Whether an otherwise empty folder has a file at any depth that is no placeholder.
 fn has_dotfiles(folder: &Path) -> bool {
     let Ok(entries) = fs::read_dir(folder) else { return false };

@@ -1,10 +1,11 @@
 //! Finds the containers that can write to some volumes.
 
-use std::{collections::BTreeMap, path::Path, slice};
+use std::{collections::BTreeMap, fs, path::Path, slice, time::SystemTime};
 
 use actors_agent::agent::traits::StorageError;
 use bollard::query_parameters::ListContainersOptions;
-use protocol::swarm::LocalVolume;
+use node_os::blocking::spawn_blocking;
+use protocol::swarm::{LocalVolume, ProjectPath};
 
 use crate::{
     EngineVolumes, NodeEngine,
@@ -26,7 +27,8 @@ pub(crate) struct Writer {
 }
 
 impl EngineVolumes {
-    /// Whether a container still runs on a folder or file that another one has replaced, although the record has the new one.
+    /// Whether a container still runs on a folder or file that another one has replaced, although the record has the new one,
+    /// or has none.
     pub async fn has_writer_on_earlier_folder(
         &self,
         listed: &LocalVolume,
@@ -36,7 +38,8 @@ impl EngineVolumes {
         };
 
         let places = FolderPlaces::load(self.node.state_folder());
-        let Some(replaced_at) = places.replaced_at(Path::new(&path.path)) else { return Ok(false) };
+        let recorded = places.replaced_at(Path::new(&path.path));
+        let Some(replaced_at) = recorded.max(birth_of_file(path).await) else { return Ok(false) };
 
         for writer in list_writers(&self.node, slice::from_ref(listed)).await? {
             let container = ObservedContainer::look(&self.node.engine, &writer.id).await?;
@@ -51,6 +54,17 @@ impl EngineVolumes {
         }
         Ok(false)
     }
+}
+
+/// Returns when a singly mounted file was created. A container that has started before has another file.
+async fn birth_of_file(path: &ProjectPath) -> Option<SystemTime> {
+    if !path.is_file {
+        return None;
+    }
+
+    let file = path.path.clone();
+    let birth = spawn_blocking(move || fs::metadata(file)?.created()).await;
+    birth.ok().and_then(Result::ok)
 }
 
 /// Returns the containers with a writable mount of any of these volumes, sorted by their IDs.

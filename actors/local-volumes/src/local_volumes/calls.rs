@@ -43,7 +43,7 @@ use crate::{
 };
 
 /// How long a command waits for a node to list volumes.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long a warning waits for a node to list volumes.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(3);

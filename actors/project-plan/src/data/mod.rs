@@ -50,6 +50,7 @@ fn apply_settings(record: &mut ProjectData, facts: &DataFacts, before: &ProjectD
     let keeps_recorded_origin = facts.keeps_origin && before.origin.is_some();
     if facts.origin.is_some() && !keeps_recorded_origin {
         record.origin.clone_from(&facts.origin);
+        record.ignored_folders.clone_from(&facts.ignored_folders);
     }
 
     if facts.resets_mounts {

@@ -455,11 +455,7 @@ impl MountPlanner<'_> {
         let secret = secret_of(self.project.stack, key);
 
         let statement = format!("{key} is sent to the cluster as secret {secret}");
-        if kept.is_some() {
-            let statement = format!("{key} has no files here, so it keeps what was last sent");
-            let finding = FindingCode::FolderUnsent.of_service(service, statement);
-            self.findings.push(finding.with_remedy("to replace that, put any file there"));
-        } else if mount.readonly {
+        if mount.readonly || kept.is_some() {
             self.findings.push(FindingCode::SentFile.of_service(service, statement));
         } else {
             let statement = format!("{statement}, which is read-only");

@@ -222,14 +222,22 @@ impl NodeCalls {
             let Some(asked) = paths.iter().find(|path| path.name() == volume.name) else {
                 return Ok(());
             };
-            let ProjectPath { is_file, is_empty, has_inner_folders, identity, state, .. } =
-                *volume.project_path.clone().unwrap_or_default();
+            let ProjectPath {
+                is_file,
+                is_empty,
+                has_inner_folders,
+                identity,
+                state,
+                is_special,
+                ..
+            } = *volume.project_path.clone().unwrap_or_default();
             let found = ProjectPath {
                 is_file,
                 is_empty,
                 has_inner_folders,
                 identity,
                 state,
+                is_special,
                 ..asked.clone()
             };
 

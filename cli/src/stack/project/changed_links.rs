@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use compose::is_empty_folder;
+use compose::lacks_files;
 use protocol::wire::Service;
 use swarm_client::{Client, Error};
 
@@ -36,7 +36,7 @@ pub(crate) async fn check_links(
         }
 
         let Ok(target) = folder.join(key).canonicalize() else { continue };
-        if target != Path::new(&place.path) && !is_empty_folder(&target) {
+        if target != Path::new(&place.path) && !lacks_files(&target) {
             return Err(Error::Failed(format!(
                 "nothing was changed, because {key} now leads to {}, and its services still have \
                  {}: to use the new target, run `swarmctl up` in {}",

@@ -11,6 +11,7 @@ pub(super) mod differences;
 mod external_volumes;
 mod facts;
 mod failures;
+mod ignored_folders;
 mod image_volumes;
 mod local_engine;
 mod mounted_files;
@@ -148,12 +149,14 @@ async fn prepare_project(
     if !options.mounts.reset_mounts {
         local.check_not_copied(&tasks)?;
     }
+    let ignored_folders = ignored_folders::check(stack, &local.origin, stored, options)?;
 
     let names_in_files = peer_names::find(stack);
     let mut request = preparation::request(stack, &local, stored, options);
     let plan = Box::pin(preparation::apply(client, stack, &mut request, findings)).await?;
     external_volumes::check(client, stack, findings).await?;
     sent::add_secrets(stack, &plan, findings)?;
+    Box::pin(sent::warn_of_kept_files(client, &plan, findings)).await?;
 
     let mut sent_folders = SentFolders::new(&plan, options)?;
     if !stack.builds.is_empty() || !plan.folders.is_empty() {
@@ -190,7 +193,8 @@ async fn prepare_project(
     };
     let mut facts = sources.collect(client, findings).await?;
     let data = local.into_facts(stack, stored.data.as_deref(), options);
-    facts.data = Some(Box::new(DataFacts { images: image_volumes.known_paths(stack), ..data }));
+    let images = image_volumes.known_paths(stack);
+    facts.data = Some(Box::new(DataFacts { images, ignored_folders, ..data }));
 
     Ok(PreparedProject { request: Some(request), image_volumes, sent_folders, facts })
 }

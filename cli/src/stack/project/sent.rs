@@ -12,7 +12,8 @@ use protocol::{
     swarm::{FileUpload, KeptSecret, Preparation},
     wire::{Annotations, FileTarget, SecretReference, SecretSpec, secret_reference::Target},
 };
-use swarm_client::Error;
+use rollout::payload::PayloadKind;
+use swarm_client::{Client, Error};
 
 use super::pack::{self, SecretFile};
 
@@ -73,6 +74,30 @@ pub(super) fn add_secrets(
     }
 
     stack.secrets.own.extend(secrets.into_values());
+    Ok(())
+}
+
+/// Warns of each source whose deployed secret is kept, unless that secret is as empty as the source.
+pub(super) async fn warn_of_kept_files(
+    client: &mut Client,
+    plan: &Preparation,
+    findings: &mut Vec<Finding>,
+) -> Result<(), Error> {
+    for sent in &plan.files {
+        let Some(kept) = &sent.kept else { continue };
+
+        if let Ok(packed) = pack::secret(Path::new(&sent.source), &[]) {
+            let deployed = client.payload(PayloadKind::Secret, &kept.name).await?;
+            let wanted = SecretSpec { data: packed.data.into(), ..Default::default() };
+            if client.has_data(PayloadKind::Secret, &deployed, &wanted).await? {
+                continue;
+            }
+        }
+
+        let statement = format!("{} has no files, so it keeps what was last sent", sent.source);
+        let finding = FindingCode::FolderUnsent.of_service(&sent.service, statement);
+        findings.push(finding.with_remedy("to replace that, put any file there"));
+    }
     Ok(())
 }
 

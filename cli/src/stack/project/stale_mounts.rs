@@ -8,7 +8,7 @@ use std::{
     time::SystemTime,
 };
 
-use compose::is_empty_folder;
+use compose::lacks_files;
 use protocol::{
     finding::{Finding, FindingCode},
     local_volume::is_system_path,
@@ -70,8 +70,9 @@ impl<'s> ReplacedFolders<'s> {
         let mut replaced = replaced_mounts(service, tasks);
         replaced.retain(|old| wanted.bind_mounts().any(|new| new.source == old.source));
 
-        let (renewed, at_risk) =
-            replaced.into_iter().partition(|mount| mount.readonly && has_files(&mount.source));
+        let (renewed, at_risk) = replaced
+            .into_iter()
+            .partition(|mount| mount.readonly && !lacks_files(Path::new(&mount.source)));
         Self { renewed, at_risk }
     }
 
@@ -108,9 +109,4 @@ fn is_replaced(mount: &Mount, task_start: SystemTime) -> bool {
         Ok(found) => found.is_dir() && found.created().is_ok_and(|created| created > task_start),
         Err(error) => error.kind() == io::ErrorKind::NotFound,
     }
-}
-
-fn has_files(source: &str) -> bool {
-    let path = Path::new(source);
-    path.exists() && !is_empty_folder(path)
 }

@@ -87,6 +87,8 @@ impl NodeVolumes {
             let Ok(state) = state else { continue };
 
             asked.set_state(state);
+            asked.is_special = is_special(&asked.path).await;
+
             let name = asked.name();
             listed.push(LocalVolume {
                 name,
@@ -170,6 +172,14 @@ impl NodeVolumes {
         rename(present.path.as_ref(), aside.as_ref())?;
         Ok(Some(LocalVolume { path: aside, ..Default::default() }))
     }
+}
+
+/// Whether a path is a socket, a pipe or a device.
+async fn is_special(path: &str) -> bool {
+    let path = PathBuf::from(path);
+    let look = move || path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir());
+
+    spawn_blocking(look).await.unwrap_or(false)
 }
 
 fn describe(asked: ProjectPath) -> io::Result<LocalVolume> {

@@ -55,6 +55,28 @@ fn clone_without_an_ignored_folder_keeps_the_files_that_were_sent() {
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn clone_without_an_ignored_folder_inside_a_source_is_refused() {
+    let machine = Machine::start();
+    for folder in ["laptop", "ci"] {
+        write_checkout(&machine, folder, "./site:/site:ro, ./plugins:/plugins:ro");
+        machine.write(&format!("{folder}/.git/HEAD"), "");
+        machine.write(&format!("{folder}/.gitignore"), "media");
+        machine.write(&format!("{folder}/site/page"), "text");
+        machine.write(&format!("{folder}/plugins/.gitkeep"), "");
+    }
+    machine.write("laptop/site/media/photo", "cat");
+    machine.run("-f laptop/compose.yml up --send-files");
+
+    let refusal = machine.try_run("-f ci/compose.yml up --send-files").expect_err("it lacks media");
+    assert_has(&refusal, "Git ignores ./site/media");
+
+    // A folder that was always empty is worth no warning.
+    let output = machine.run("-f ci/compose.yml up --send-files --leave-data web");
+    assert!(!output.contains("keeps what was last sent"), "{output}");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn up_follows_a_link_that_is_pointed_at_a_restored_folder() {
     let machine = Machine::start();
     write_checkout(&machine, "shop", "./data:/data");
@@ -108,6 +130,20 @@ fn backup_neither_saves_nor_stops_a_container_on_a_replaced_file() {
         assert_has(&refusal, "was replaced since its tasks started");
     }
     assert_eq!(machine.shell("web", "cat /app/db"), "tables,rows");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn export_stops_no_container_on_a_replaced_file_outside_the_project_folder() {
+    let machine = Machine::start();
+    machine.write("db", "tables");
+    write_checkout(&machine, "shop", "../db:/app/db, data:/data");
+    machine.run("-f shop/compose.yml up");
+
+    replace_by_copy(&machine, "db");
+
+    let export = machine.try_run("volume export shop_data --stop --output data.tar");
+    assert_has(&export.expect_err("only the container has the file"), "was replaced since");
 }
 
 #[test]

@@ -166,6 +166,12 @@ impl VolumeCalls {
 
     /// Holds the volumes, and waits for the end of their tasks. A lost node cannot report that end.
     async fn stop_users(&self, restore: &GroupRestore, lease: &HoldLease) -> Result<(), Error> {
+        for home in &restore.homes {
+            if is_ready(&self.store.view(), &home.node) {
+                Box::pin(self.check_nothing_lost_by_restore(home, &restore.saved)).await?;
+            }
+        }
+
         let held = restore.clone();
         let id = lease.id.clone();
         let now = self.now;

@@ -71,6 +71,22 @@ pub(crate) fn obstacle_to_stop(
     })
 }
 
+/// Whether the restore of a group makes up for a lost path. It cannot set aside a replaced file, which only a container has.
+pub(crate) fn is_mended_by(
+    saved: &SavedGroup,
+    lost: &ProjectPath,
+    found: Option<&LocalVolume>,
+) -> bool {
+    let name = lost.name();
+    let is_in_backup = saved.names().contains(&name) || saved.paths_of_backup.contains(&name);
+
+    let present = found.and_then(|copy| copy.project_path.as_deref());
+    let is_replaced_file =
+        present.is_some_and(|path| path.is_file && path.state() == FolderState::Replaced);
+
+    is_in_backup && !is_replaced_file
+}
+
 /// Says what to do about a listed path that lacks its data.
 pub(crate) fn describe_replacement(view: &View, copy: &LocalVolume) -> String {
     format!("{} {}", copy.path, cause_of_replacement(view, copy))
@@ -210,6 +226,17 @@ mod tests {
         assert!(lacks_data(&replaced_file("./shop.db", true)));
         assert!(lacks_data(&replaced_file("./orders.json", true)));
         assert!(!lacks_data(&replaced_file("./shop.db", false)));
+    }
+
+    #[test]
+    fn restore_mends_a_missing_path_of_its_backup_but_no_replaced_file() {
+        let replaced = replaced_file("./shop.db", true);
+        let path = replaced.project_path.as_deref().unwrap();
+        let saved = SavedGroup { paths_of_backup: vec![path.name()], ..Default::default() };
+
+        assert!(is_mended_by(&saved, path, None));
+        assert!(!is_mended_by(&saved, path, Some(&replaced)));
+        assert!(!is_mended_by(&SavedGroup::default(), path, None));
     }
 
     #[test]
