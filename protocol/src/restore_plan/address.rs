@@ -36,26 +36,13 @@ pub fn address<'u>(
 ) -> PlaceAddress<'u> {
     let Some(saved) = &backup.uses else { return address_by_name(place, backup, present) };
     let saved_uses = Vec::from_iter(saved.of_place(place));
-
-    let mut successions =
-        Vec::from_iter(saved_uses.iter().filter_map(|one| succession(one, saved, present)));
-    // The data belongs to its writers. A reader may well have gone on with the old place.
-    if successions.iter().any(|one| one.saved.is_written) {
-        successions.retain(|one| one.saved.is_written);
+    if saved_uses.is_empty() {
+        return address_by_name(place, backup, present);
     }
 
-    if let Some(unchanged) = successions.iter().find(|one| one.present.place == place) {
-        return PlaceAddress::Mounted(unchanged.present);
-    }
-    if let Some(first) = successions.first() {
-        let fits = |one: &&Succession<'_>| {
-            one.present.place == first.present.place
-                && Path::new(&one.present.subpath) == Path::new(&one.saved.subpath)
-        };
-        return match successions.iter().find(|one| !fits(one)) {
-            Some(misfit) => PlaceAddress::Rearranged(misfit.present),
-            None => PlaceAddress::Mounted(first.present),
-        };
+    let successions = saved_uses.iter().filter_map(|one| succession(one, saved, present));
+    if let Some(found) = address_by_successions(place, successions.collect()) {
+        return found;
     }
     if let Some(namesake) = present.of_place(place).next() {
         return PlaceAddress::Mounted(namesake);
@@ -64,6 +51,31 @@ pub fn address<'u>(
     let has_ended =
         |one: &&PlaceUse| one.is_deployed && one.is_written && !may_return(one, present);
     saved_uses.into_iter().find(has_ended).map_or(PlaceAddress::Unused, PlaceAddress::Unmounted)
+}
+
+/// Returns the place that the users of a saved place have now; `None` if none of them is left.
+fn address_by_successions<'u>(
+    place: &str,
+    mut successions: Vec<Succession<'u>>,
+) -> Option<PlaceAddress<'u>> {
+    // The data belongs to its writers. A reader may well have gone on with the old place.
+    if successions.iter().any(|one| one.saved.is_written) {
+        successions.retain(|one| one.saved.is_written);
+    }
+
+    if let Some(unchanged) = successions.iter().find(|one| one.present.place == place) {
+        return Some(PlaceAddress::Mounted(unchanged.present));
+    }
+
+    let first = successions.first()?;
+    let fits = |one: &Succession<'_>| {
+        one.present.place == first.present.place
+            && Path::new(&one.present.subpath) == Path::new(&one.saved.subpath)
+    };
+    Some(match successions.iter().find(|one| !fits(one)) {
+        Some(misfit) => PlaceAddress::Rearranged(misfit.present),
+        None => PlaceAddress::Mounted(first.present),
+    })
 }
 
 fn succession<'u>(
@@ -83,14 +95,15 @@ fn succession<'u>(
 }
 
 /// Whether a later deployment may still create the service of a use, as in a new cluster or after `down`.
-fn may_return(saved_use: &PlaceUse, present: &PlaceUses) -> bool {
+pub(super) fn may_return(saved_use: &PlaceUse, present: &PlaceUses) -> bool {
     let is_project_deployed = !saved_use.project.is_empty()
         && present.deployed_services.values().any(|project| *project == saved_use.project);
 
     !is_project_deployed && !present.deployed_services.contains_key(&saved_use.service)
 }
 
-/// A backup of release 0.6 or earlier lists no uses. Only the name of an image's volume tells its service, slot and path.
+/// Returns the address of a place that no service used at the time of the backup. Only the name of an image's volume
+/// still tells its service, slot and path.
 fn address_by_name<'u>(
     place: &str,
     backup: &VolumeCatalog,

@@ -5,10 +5,18 @@
 
 mod address;
 mod groups;
+mod mixed_data;
+mod saved_services;
+pub mod spec_uses;
 #[cfg(test)]
 mod tests;
 
-pub use self::address::{PlaceAddress, address};
+use self::address::may_return;
+pub use self::{
+    address::{PlaceAddress, address},
+    mixed_data::warn_of_mixed_data,
+    saved_services::SavedServices,
+};
 use crate::{
     image_volume::VolumeOwner,
     swarm::{PlaceUse, PlaceUses, ProjectPath, SavedGroup, SavedVolume, VolumeCatalog},
@@ -21,6 +29,8 @@ pub struct RestorePlan {
     pub groups: Vec<SavedGroup>,
     /// The present names of the places that the user has named.
     pub named: Vec<String>,
+    /// The places that are filled although no service mounts them, and no deployment of the saved services would.
+    pub spare: Vec<String>,
     /// For people: the places that get another name, or that no service mounts yet.
     pub notices: Vec<String>,
     /// For people: the places that are not restored, and why.
@@ -73,6 +83,7 @@ pub fn plan_restore(
 
     if present.uses.is_none() {
         plan.notices.clear();
+        plan.spare.clear();
     }
     plan
 }
@@ -116,47 +127,59 @@ impl<'p> RestorePlanner<'p> {
         group: &SavedGroup,
         plan: &mut RestorePlan,
     ) -> Result<Vec<SavedVolume>, String> {
-        for volume in group.volumes.iter().filter(|volume| self.is_wanted(volume)) {
-            if let Some(obstacle) = self.obstacle(volume) {
-                return Err(obstacle);
-            }
+        let mut wanted = group.volumes.iter().filter(|volume| self.is_wanted(volume));
+        if let Some(obstacle) = wanted.find_map(|volume| self.obstacle(volume)) {
+            return Err(obstacle);
         }
 
         let mut volumes = Vec::new();
+        let mut has_wanted = false;
         for volume in group.volumes.iter().filter(|volume| self.obstacle(volume).is_none()) {
-            let name = &volume.name;
-            let is_wanted = self.is_wanted(volume);
+            let Some(addressed) = self.address_volume(volume, plan) else { continue };
 
-            let addressed = match self.address_of(volume) {
-                PlaceAddress::Mounted(one) => {
-                    if one.place != *name {
-                        plan.notices.push(describe_new_name(name, one));
-                    }
-                    readdressed(volume, one)
-                }
-                PlaceAddress::Unused => {
-                    plan.notices.push(self.describe_unused(name));
-                    volume.clone()
-                }
-                PlaceAddress::Unmounted(ended) if is_wanted => {
-                    plan.refusals.push(describe_unmounted(name, ended));
-                    continue;
-                }
-                PlaceAddress::Unmounted(_) | PlaceAddress::Rearranged(_) => continue,
-            };
-
-            if self.named.contains(name) {
+            if self.named.contains(&volume.name) {
                 plan.named.push(addressed.name.clone());
             }
+            has_wanted |= self.is_wanted(volume);
             volumes.push(addressed);
         }
 
         // The other places of a group come along only with a wanted one.
-        let has_named = volumes.iter().any(|volume| plan.named.contains(&volume.name));
-        if !self.named.is_empty() && !has_named {
-            volumes.clear();
+        Ok(if has_wanted { volumes } else { Vec::new() })
+    }
+
+    /// Returns a volume under its present name, and notes in the plan what the user must know. `None` if it has no place.
+    fn address_volume(&self, volume: &SavedVolume, plan: &mut RestorePlan) -> Option<SavedVolume> {
+        let name = &volume.name;
+
+        match self.address_of(volume) {
+            PlaceAddress::Mounted(one) => {
+                if one.place != *name {
+                    plan.notices.push(describe_new_name(name, one));
+                }
+                Some(readdressed(volume, one))
+            }
+            PlaceAddress::Unused => {
+                plan.notices.push(self.describe_unused(name));
+                if !self.is_mounted_later(name) {
+                    plan.spare.push(name.clone());
+                }
+                Some(volume.clone())
+            }
+            PlaceAddress::Unmounted(ended) if self.is_wanted(volume) => {
+                plan.refusals.push(describe_unmounted(name, ended));
+                None
+            }
+            PlaceAddress::Unmounted(_) | PlaceAddress::Rearranged(_) => None,
         }
-        Ok(volumes)
+    }
+
+    /// Whether a service that is yet to be deployed will find a place under its saved name.
+    fn is_mounted_later(&self, place: &str) -> bool {
+        let mut saved = self.backup.uses.iter().flat_map(|listed| listed.of_place(place));
+
+        self.awaited_use(place).is_some()
+            || saved.any(|one| !one.is_of_image && may_return(one, self.uses))
     }
 
     /// Says why a present place that should have the data of a saved one cannot get it.

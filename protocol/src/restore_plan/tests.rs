@@ -1,7 +1,13 @@
 //! The project `shop` is restored after changes of its mounts.
 
+use prost::Message;
+
 use super::*;
-use crate::swarm::LocalVolume;
+use crate::{
+    state::State,
+    swarm::{LocalVolume, ReportedImage, ServiceImages},
+    wire::{self, Mount, ServiceSpec, StoreSnapshot, TaskSpec},
+};
 
 fn written(service: &str, target: &str, place: &str) -> PlaceUse {
     PlaceUse {
@@ -86,7 +92,10 @@ fn place_that_was_out_of_use_at_the_backup_keeps_its_name() {
     let mut backup = database_in("data");
     backup.groups.push(group("a", &["left"]));
 
-    assert_eq!(names(&plan_all(&backup, &database_in("data"))), [["data"], ["left"]]);
+    let plan = plan_all(&backup, &database_in("data"));
+
+    assert_eq!(names(&plan), [["data"], ["left"]]);
+    assert_eq!(plan.spare, ["left"]);
 }
 
 #[test]
@@ -98,6 +107,7 @@ fn volume_of_an_image_awaits_the_first_deployment_in_a_new_cluster() {
     let plan = plan_all(&backup, &catalog(Vec::new(), Vec::new()));
 
     assert_eq!(plan.groups[0].awaited_uses, [of_image]);
+    assert!(plan.spare.is_empty());
 }
 
 #[test]
@@ -181,4 +191,67 @@ fn separate_copies_of_replicas_are_not_joined() {
     let backup = catalog(vec![group("a", &["data"]), group("b", &["data"])], Vec::new());
 
     assert_eq!(plan_all(&backup, &backup).groups.len(), 2);
+}
+
+/// Returns the catalog of a backup that lists no uses. Its service `db` has the ID `old`, and an image that declares `/data`.
+fn backup_of_earlier_release(place: &str, mounts: Vec<Mount>) -> VolumeCatalog {
+    let container = wire::ContainerSpec { mounts, ..Default::default() };
+    let spec = ServiceSpec {
+        annotations: Some(wire::Annotations { name: "db".into(), ..Default::default() }),
+        task: Some(TaskSpec {
+            runtime: Some(wire::task_spec::Runtime::Container(container)),
+            ..Default::default()
+        }),
+        mode: Some(wire::service_spec::Mode::Replicated(wire::ReplicatedService { replicas: 1 })),
+        ..Default::default()
+    };
+
+    let image = ReportedImage { paths: vec!["/data".into()], ..Default::default() };
+    let images = ServiceImages { images: vec![image], ..Default::default() };
+    let resource = wire::Resource {
+        id: format!("{}/old", ServiceImages::KIND),
+        payload: Some(prost_types::Any { value: images.encode_to_vec(), ..Default::default() }),
+        ..Default::default()
+    };
+
+    let mut services = SavedServices::default();
+    services.add(StoreSnapshot {
+        services: vec![wire::Service { id: "old".into(), spec: Some(spec), ..Default::default() }],
+        resources: vec![resource],
+        ..Default::default()
+    });
+
+    let backup = VolumeCatalog { groups: vec![group("a", &[place])], ..Default::default() };
+    VolumeCatalog { uses: Some(services.uses(&backup)), ..backup }
+}
+
+#[test]
+fn renamed_volume_gets_the_archive_of_an_earlier_release() {
+    let mount = Mount::of_project_volume("shop", "old", "/data");
+    let backup = backup_of_earlier_release("old", vec![mount]);
+
+    assert_eq!(names(&plan_all(&backup, &database_in("new"))), [["new"]]);
+}
+
+#[test]
+fn archive_of_an_earlier_release_is_refused_if_its_service_mounts_nothing_there() {
+    let backup = backup_of_earlier_release(&image_volume("old"), Vec::new());
+    let present = catalog(Vec::new(), vec![written("db", "/other", "other")]);
+
+    let plan = plan_all(&backup, &present);
+
+    assert!(plan.groups.is_empty());
+    assert!(plan.refusals[0].contains("with a mount at /data"), "{plan:?}");
+}
+
+#[test]
+fn service_that_gets_only_some_places_back_is_named() {
+    let uses = vec![written("db", "/pg", "pg"), written("db", "/log", "log")];
+    let backup = catalog(vec![group("a", &["pg", "log"])], uses);
+
+    let warnings = warn_of_mixed_data(&["pg".to_owned()], &backup, &backup);
+
+    assert!(warnings[0].message.starts_with("db.1 now has data of different times"));
+    assert!(warnings[0].remedy.ends_with("`--replace pg log`"));
+    assert!(warn_of_mixed_data(&backup.groups[0].names(), &backup, &backup).is_empty());
 }

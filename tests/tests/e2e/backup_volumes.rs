@@ -112,6 +112,7 @@ impl Scene<'_> {
 
         assert_eq!(self.row_in("data"), "saved");
         assert_eq!(self.row_in(set_aside(&report)), "newer");
+        assert_has(&report, "`--replace data log`");
         // The volume `log` was not named, so it keeps the earlier starts.
         self.await_starts(3);
     }

@@ -12,7 +12,10 @@ use std::{
 use crate::text;
 use backup::Passphrase;
 use prost_types::Timestamp;
-use protocol::swarm::{ArchivePart, SavedGroup, SavedVolume, VolumeCatalog, volume_part::Content};
+use protocol::{
+    restore_plan::SavedServices,
+    swarm::{ArchivePart, SavedGroup, SavedVolume, VolumeCatalog, volume_part::Content},
+};
 use swarm_client::{Error, error::reason};
 use tokio::sync::mpsc;
 
@@ -44,19 +47,24 @@ impl Archives {
         }
 
         let mut file = File::open(path).map_err(|error| unreadable(&reason(&error)))?;
-        let contents = backup::read_parts(&file, &passphrase, drop, drop)
-            .map_err(|error| unreadable(&error))?;
+        let mut services = SavedServices::default();
+        let contents =
+            backup::read_parts(&file, &passphrase, |objects| services.add(objects), drop)
+                .map_err(|error| unreadable(&error))?;
         if let Some(created) = contents.header.created_at {
             text::report_line(format!("the backup is from {}", Timestamp { nanos: 0, ..created }));
         }
 
-        let catalog = contents.catalog.ok_or_else(|| {
+        let mut catalog = contents.catalog.ok_or_else(|| {
             unreadable(
                 &"it was made without --volumes: `swarmctl volume import` reads tar archives",
             )
         })?;
-        file.rewind().map_err(|error| unreadable(&error))?;
+        if catalog.uses.is_none() {
+            catalog.uses = Some(services.uses(&catalog));
+        }
 
+        file.rewind().map_err(|error| unreadable(&error))?;
         Ok((catalog, Self::begin_pass(file, path.to_owned(), passphrase)))
     }
 

@@ -10,10 +10,10 @@ use futures_util::{StreamExt, stream};
 use protocol::{
     finding::FindingCode,
     remedy,
-    restore_plan::{plan_restore, saved_name},
+    restore_plan::{RestorePlan, plan_restore, saved_name, warn_of_mixed_data},
     swarm::{
-        BackupOmission, CopyFault, ListGroupsRequest, RestoreGroupRequest, SavedGroup, SavedVolume,
-        VolumeCatalog,
+        BackupOmission, CopyFault, ListGroupsRequest, RestoreGroupRequest, RestoreGroupResponse,
+        SavedGroup, SavedVolume, VolumeCatalog,
     },
 };
 use swarm_client::{Client, Error};
@@ -48,18 +48,34 @@ pub(crate) struct RestoreVolumes {
 /// The IDs of present nodes, by the IDs of nodes in the backup.
 type Successors = BTreeMap<String, String>;
 
+/// Where the data of a group is after its turn.
+struct GroupOutcome {
+    node_id: String,
+    /// Otherwise its tasks have kept their data.
+    is_filled: bool,
+}
+
+/// What the groups of one command have in common.
+struct Restore<'r> {
+    client: Client,
+    archives: Archives,
+    flags: &'r RestoreVolumes,
+    plan: &'r RestorePlan,
+    present: &'r VolumeCatalog,
+    /// The nodes that the user has chosen.
+    named_nodes: Successors,
+    /// The nodes to which earlier groups have gone.
+    used_nodes: Successors,
+    /// The names of the places that have got their archives.
+    filled: Vec<String>,
+}
+
 /// Restores each group that needs it. A group that fails does not keep the others from being restored.
 pub(super) async fn run(mut flags: RestoreVolumes, connection: &Connection) -> Result<(), Error> {
     let passphrase = Passphrase::read(&flags.passphrase_file)
         .map_err(|error| Error::Failed(error.to_string()))?;
-    let (catalog, mut archives) = Archives::open(&flags.file, passphrase)?;
-    let is_relevant = |omission: &&BackupOmission| {
-        flags.volumes.is_empty() || flags.volumes.iter().any(|name| omission.message.contains(name))
-    };
-    for omission in catalog.omissions.iter().filter(is_relevant) {
-        let message = format!("the backup lacks {}", omission.message);
-        text::findings::print(&[FindingCode::BackupIncomplete.general(message)]);
-    }
+    let (catalog, archives) = Archives::open(&flags.file, passphrase)?;
+    report_omissions(&catalog, &flags.volumes);
 
     let mut client = connection.open().await?;
     let present = present_catalog(&client).await?;
@@ -69,30 +85,23 @@ pub(super) async fn run(mut flags: RestoreVolumes, connection: &Connection) -> R
     let plan = plan_restore(&catalog, &select(&catalog, &flags)?, &flags.volumes, &present);
     text::findings::print_all(&FindingCode::VolumeTransfer.for_each_of(&plan.notices));
 
-    let named = named_successors(&mut client, &catalog, &flags.node).await?;
-    let mut used = Successors::new();
-    let mut errors = Vec::from_iter(plan.refusals.into_iter().map(Error::Failed));
-    for group in &plan.groups {
-        let group = &without_intact_others(&mut client, group, &plan.named, &present).await?;
-        if group.volumes.is_empty() {
-            continue;
-        }
+    let named_nodes = named_successors(&mut client, &catalog, &flags.node).await?;
+    let mut restore = Restore {
+        client,
+        archives,
+        flags: &flags,
+        plan: &plan,
+        present: &present,
+        named_nodes,
+        used_nodes: Successors::new(),
+        filled: Vec::new(),
+    };
 
-        let request = RestoreGroupRequest {
-            node_id: named.get(&group.node_id).cloned().unwrap_or_default(),
-            name: group.names().into_iter().next().unwrap_or_default(),
-            group: Some(group.clone()),
-            preferred_node_id: used.get(&group.node_id).cloned().unwrap_or_default(),
-            replace: flags.replace,
-            part: None,
-        };
-        match restore(&client, group, request, &mut archives, &flags).await {
-            Ok(node_id) => drop(used.insert(group.node_id.clone(), node_id)),
-            Err(error) => {
-                errors.push(Error::Failed(format!("cannot restore {}: {error}", group.label())));
-            }
-        }
+    let mut errors = Vec::from_iter(plan.refusals.iter().cloned().map(Error::Failed));
+    for group in &plan.groups {
+        errors.extend(restore.take_turn(group).await.err());
     }
+    text::findings::print_all(&warn_of_mixed_data(&restore.filled, &catalog, &present));
 
     let wants_all = flags.volumes.is_empty() && flags.from.is_none();
     if wants_all && catalog.lacks_data_of_services() {
@@ -102,6 +111,17 @@ pub(super) async fn run(mut flags: RestoreVolumes, connection: &Connection) -> R
         text::print_line("the backup has no volumes")?;
     }
     Error::combined(errors)
+}
+
+/// Warns of what the backup lacks: of the `named` volumes, or of all if none is named.
+fn report_omissions(catalog: &VolumeCatalog, named: &[String]) {
+    let is_relevant = |omission: &&BackupOmission| {
+        named.is_empty() || named.iter().any(|name| omission.message.contains(name))
+    };
+    for omission in catalog.omissions.iter().filter(is_relevant) {
+        let message = format!("the backup lacks {}", omission.message);
+        text::findings::print(&[FindingCode::BackupIncomplete.general(message)]);
+    }
 }
 
 /// Asks the leader how services mount their volumes and paths now.
@@ -185,12 +205,6 @@ async fn without_intact_others(
             });
         if is_intact {
             wanted.volumes.retain(|other| other.name != volume.name);
-            let message = format!(
-                "volume {} keeps its present data: if it must match the restored volumes, add its \
-                 name and --replace to the command",
-                volume.name
-            );
-            text::findings::print(&[FindingCode::VolumeTransfer.general(message)]);
         }
     }
     Ok(wanted)
@@ -239,50 +253,102 @@ async fn named_successors(
     Ok(successors)
 }
 
-/// Restores one group, unless its tasks have the data. Returns the ID of the node that has the group.
-async fn restore(
-    client: &Client,
-    group: &SavedGroup,
-    first: RestoreGroupRequest,
-    archives: &mut Archives,
-    flags: &RestoreVolumes,
-) -> Result<String, Error> {
-    let mut backups = client.volume_backups();
-    let placement = backups.place_group(first.clone()).await.map_err(call_error)?.into_inner();
-    let subject = format!("{} on {}", group.label(), placement.node_name);
-    if placement.has_begun_anew {
-        report_new_beginning(&subject, group, flags)?;
-        return Ok(placement.node_id);
-    }
-    if placement.is_present {
-        text::print_line(format!(
-            "kept {subject}, with all changes since the backup: --replace brings back the saved data"
-        ))?;
-        return Ok(placement.node_id);
-    }
+impl Restore<'_> {
+    /// Restores what the user wants of a group, and notes the outcome.
+    async fn take_turn(&mut self, planned: &SavedGroup) -> Result<(), Error> {
+        let group =
+            without_intact_others(&mut self.client, planned, &self.plan.named, self.present)
+                .await?;
+        if group.volumes.is_empty() {
+            return Ok(());
+        }
 
-    text::report_line(format!("restoring {subject}"));
-    // Skipping other archives can take long, so it comes before the call, which stops tasks.
-    if let Some(volume) = group.volumes.first() {
-        archives.seek(volume).await?;
+        let outcome = self.restore_group(&group).await;
+        let outcome = outcome
+            .map_err(|error| Error::Failed(format!("cannot restore {}: {error}", group.label())))?;
+
+        if outcome.is_filled {
+            self.filled.extend(group.names());
+        }
+        self.used_nodes.insert(group.node_id, outcome.node_id);
+        Ok(())
     }
 
-    let (sender, mut parts) = mpsc::channel(1);
-    let data = stream::poll_fn(move |context| parts.poll_recv(context))
-        .map(|part| RestoreGroupRequest { part: Some(part), ..Default::default() });
-    let first = RestoreGroupRequest { preferred_node_id: placement.node_id, ..first };
+    /// Restores one group, unless its tasks have the data.
+    async fn restore_group(&mut self, group: &SavedGroup) -> Result<GroupOutcome, Error> {
+        let request = RestoreGroupRequest {
+            node_id: self.named_nodes.get(&group.node_id).cloned().unwrap_or_default(),
+            name: group.names().into_iter().next().unwrap_or_default(),
+            group: Some(group.clone()),
+            preferred_node_id: self.used_nodes.get(&group.node_id).cloned().unwrap_or_default(),
+            replace: self.flags.replace,
+            part: None,
+        };
+        let answer = self.client.volume_backups().place_group(request.clone()).await;
+        let placement = answer.map_err(call_error)?.into_inner();
+        let subject = format!("{} on {}", group.label(), placement.node_name);
 
-    // A read error has precedence, because the leader would only see an incomplete archive.
-    let answer = tokio::select! {
-        biased;
-        Err(error) = archives.send(group, sender) => return Err(error),
-        answer = backups.restore_group(stream::iter([first]).chain(data)) => answer,
-    };
+        if placement.has_begun_anew {
+            report_new_beginning(&subject, group, self.flags)?;
+        } else if placement.is_present {
+            text::print_line(format!(
+                "kept {subject}, with all changes since the backup: --replace brings back the saved data"
+            ))?;
+        } else {
+            text::report_line(format!("restoring {subject}"));
+            let request = RestoreGroupRequest { preferred_node_id: placement.node_id, ..request };
+            let restored = self.send_group(group, request).await?;
 
-    let restored = answer.map_err(call_error)?.into_inner();
-    text::print_line(restored.message)?;
-    text::findings::print_all(&FindingCode::VolumeTransfer.for_each_of(&restored.warnings));
-    Ok(restored.node_id)
+            self.report_filled(&subject, group, &restored)?;
+            return Ok(GroupOutcome { node_id: restored.node_id, is_filled: true });
+        }
+        Ok(GroupOutcome { node_id: placement.node_id, is_filled: false })
+    }
+
+    /// Sends the `first` request, and then the archives of the group.
+    async fn send_group(
+        &mut self,
+        group: &SavedGroup,
+        first: RestoreGroupRequest,
+    ) -> Result<RestoreGroupResponse, Error> {
+        // Skipping other archives can take long, so it comes before the call, which stops tasks.
+        if let Some(volume) = group.volumes.first() {
+            self.archives.seek(volume).await?;
+        }
+
+        let mut backups = self.client.volume_backups();
+        let (sender, mut parts) = mpsc::channel(1);
+        let data = stream::poll_fn(move |context| parts.poll_recv(context))
+            .map(|part| RestoreGroupRequest { part: Some(part), ..Default::default() });
+
+        // A read error has precedence, because the leader would only see an incomplete archive.
+        let answer = tokio::select! {
+            biased;
+            Err(error) = self.archives.send(group, sender) => return Err(error),
+            answer = backups.restore_group(stream::iter([first]).chain(data)) => answer,
+        };
+        Ok(answer.map_err(call_error)?.into_inner())
+    }
+
+    /// Says that a group has its archives. It counts as restored only if services get the data.
+    fn report_filled(
+        &self,
+        subject: &str,
+        group: &SavedGroup,
+        restored: &RestoreGroupResponse,
+    ) -> Result<(), Error> {
+        let mut spare = group.names();
+        spare.retain(|name| self.plan.spare.contains(name));
+
+        let line = if spare.is_empty() {
+            restored.message.clone()
+        } else {
+            format!("unpacked {subject}, but no service mounts {}", spare.join(", "))
+        };
+        text::print_line(line)?;
+        text::findings::print_all(&FindingCode::VolumeTransfer.for_each_of(&restored.warnings));
+        Ok(())
+    }
 }
 
 /// Tells the user of volumes whose services have started without their data, as they were meant to. That fails a restore only

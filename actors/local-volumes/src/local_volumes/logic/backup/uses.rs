@@ -1,17 +1,18 @@
 //! Lists where services mount volumes and paths of projects. A restore follows these uses, because names change.
 
-use std::{collections::BTreeSet, path::Path, sync::Arc};
+use std::sync::Arc;
 
 use actors_placement::bindings::{VolumeUser, image_volumes, project_paths, record};
 use actors_state::store::{Error, Transaction, View};
 use protocol::{
     image_volume::VolumeOwner,
     objects::{Service, TaskState},
-    project_path::FILE_NAME,
+    restore_plan::spec_uses::{
+        distinct, image_use, in_path, mounted_part, path_uses, project_of, slots_of, volume_use,
+    },
     swarm::{DataUse, PlaceUse, PlaceUses, ProjectPath, data_use::Kind},
-    wire::{Mount, TaskSpec},
+    wire::TaskSpec,
 };
-use rollout::NAMESPACE_LABEL;
 
 /// Returns the uses of the deployed services, and those that projects have recorded for their removed services.
 pub(crate) fn present(view: &View) -> PlaceUses {
@@ -21,9 +22,10 @@ pub(crate) fn present(view: &View) -> PlaceUses {
     let mut listed = PlaceUses::default();
     let is_one_off = |service: &Service| service.runs().is_some_and(|runs| runs.is_one_off());
     for service in view.services().filter(|service| !is_one_off(service)) {
-        listed.deployed_services.insert(service.name().to_owned(), project_of(service).to_owned());
+        let project = project_of(&service.spec).to_owned();
+        listed.deployed_services.insert(service.name().to_owned(), project);
         listed.uses.extend(volume_uses(view, service));
-        listed.uses.extend(path_uses(service, &paths));
+        listed.uses.extend(path_uses(&service.spec, &paths));
     }
 
     for (project, stored) in view.projects() {
@@ -34,47 +36,13 @@ pub(crate) fn present(view: &View) -> PlaceUses {
     listed
 }
 
-fn project_of(service: &Service) -> &str {
-    let stack = service.spec.label(NAMESPACE_LABEL);
-    stack.filter(|_| service.spec.is_of_project()).unwrap_or_default()
-}
-
-/// Returns a use of a deployed service that lacks only its place.
-fn deployed_use(service: &Service, slot: u64, target: &str) -> PlaceUse {
-    PlaceUse {
-        project: project_of(service).to_owned(),
-        service: service.name().to_owned(),
-        slot,
-        target: target.to_owned(),
-        is_deployed: true,
-        ..Default::default()
-    }
-}
-
-/// Returns the slots of a service, the lowest first. A service without tasks gets the one that it would start.
-fn slots_of(view: &View, service: &Service) -> BTreeSet<u64> {
-    if service.spec.replicas().is_none() {
-        return BTreeSet::from([0]);
-    }
-
-    let tasks = view.tasks_of_service(&service.id);
-    let remaining = tasks.filter(|task| task.desired_state != TaskState::REMOVE);
-    let mut slots = BTreeSet::from_iter(remaining.map(|task| task.slot));
-    if slots.is_empty() {
-        slots.insert(1);
-    }
-    slots
-}
-
-/// If several slots mount the same name at a path, the lowest stands for all.
 fn volume_uses(view: &View, service: &Arc<Service>) -> Vec<PlaceUse> {
     let Some(spec) = service.task_spec() else { return Vec::new() };
-    let slots = slots_of(view, service).into_iter();
-    let mut uses = Vec::from_iter(slots.flat_map(|slot| uses_of_slot(view, service, spec, slot)));
+    let tasks = view.tasks_of_service(&service.id);
+    let remaining = tasks.filter(|task| task.desired_state != TaskState::REMOVE);
+    let slots = slots_of(&service.spec, remaining.map(|task| task.slot).collect());
 
-    let mut seen = BTreeSet::new();
-    uses.retain(|one| seen.insert((one.target.clone(), one.place.clone())));
-    uses
+    distinct(slots.into_iter().flat_map(|slot| uses_of_slot(view, service, spec, slot)))
 }
 
 fn uses_of_slot(view: &View, service: &Arc<Service>, spec: &TaskSpec, slot: u64) -> Vec<PlaceUse> {
@@ -84,55 +52,15 @@ fn uses_of_slot(view: &View, service: &Arc<Service>, spec: &TaskSpec, slot: u64)
     for mount in spec.binding_mounts() {
         let expanded = user.as_ref().and_then(|user| user.source_of(mount));
         let place = expanded.unwrap_or_else(|| mount.source.clone());
-        if record(view, &place).is_remote {
-            continue;
+        if !record(view, &place).is_remote {
+            uses.push(volume_use(&service.spec, slot, mount, place));
         }
-
-        let subpath = mount.volume_options.as_ref().map_or("", |options| options.subpath.as_str());
-        uses.push(PlaceUse {
-            place,
-            subpath: mounted_part(subpath),
-            is_written: !mount.readonly,
-            ..deployed_use(service, slot, &mount.target)
-        });
     }
 
     for volume in image_volumes::bound(view, service, spec, slot) {
-        uses.push(PlaceUse {
-            place: volume.name,
-            is_written: true,
-            is_of_image: true,
-            ..deployed_use(service, slot, &volume.path)
-        });
+        uses.push(image_use(&service.spec, slot, &volume.path, volume.name));
     }
     uses
-}
-
-/// The file in the volume of a single file counts as the whole place, as it does when it is mounted directly.
-fn mounted_part(subpath: &str) -> String {
-    if subpath == FILE_NAME { String::new() } else { subpath.trim_start_matches("./").to_owned() }
-}
-
-fn path_uses(service: &Service, paths: &[ProjectPath]) -> Vec<PlaceUse> {
-    let Some(node) = service.spec.required_node() else { return Vec::new() };
-    let slot = u64::from(service.spec.replicas().is_some());
-    let own =
-        paths.iter().filter(|path| path.node_id == node && path.project == project_of(service));
-
-    let use_of = |mount: &Mount| {
-        let path = own.clone().find(|path| path.provides(&mount.source))?;
-        let base = deployed_use(service, slot, &mount.target);
-
-        in_path(path, &mount.source, PlaceUse { is_written: !mount.readonly, ..base })
-    };
-    service.spec.bind_mounts().filter_map(use_of).collect()
-}
-
-/// Completes a use whose `source` lies in a path of its project.
-fn in_path(path: &ProjectPath, source: &str, base: PlaceUse) -> Option<PlaceUse> {
-    let subpath = Path::new(source).strip_prefix(&path.path).ok()?.display().to_string();
-
-    Some(PlaceUse { place: path.name(), project_path: Some(path.clone()), subpath, ..base })
 }
 
 /// Returns the use that a removed service gets when it is deployed again.
