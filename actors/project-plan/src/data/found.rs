@@ -45,7 +45,7 @@ impl<'f> FoundUses<'f> {
 
         for spec in wanted.iter().copied() {
             let name = spec.name();
-            let noted = found.places.iter().filter(|place| is_missed_by(spec, place));
+            let noted = found.places.iter().filter(|place| is_missed_by(spec, place, facts));
             let mut own = Vec::from_iter(noted.cloned());
             own.extend(rivals_of_folders(spec, &own, found));
 
@@ -186,12 +186,20 @@ impl<'f> FoundUses<'f> {
 }
 
 /// Whether a noted place is one of this service, at a path where it still keeps data.
-fn is_missed_by(spec: &ServiceSpec, place: &UsedPlace) -> bool {
+fn is_missed_by(spec: &ServiceSpec, place: &UsedPlace, facts: &DataFacts) -> bool {
     if place.service != spec.name() {
         return false;
     }
     if place.kind() == Kind::ImageVolume {
         return keeps_image_volumes(spec);
+    }
+
+    // An anonymous volume stays in use when the files cease to declare a path that the image declares too.
+    let image = facts.images.get(spec.name());
+    let may_be_declared = image.is_none_or(|image| image.declares(&place.target));
+    let is_anonymous = place.to_use().is_anonymous(&spec.facts().project);
+    if is_anonymous && may_be_declared && keeps_image_volumes(spec) {
+        return true;
     }
 
     let mut mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
@@ -283,6 +291,7 @@ fn describe(places: &[&UsedPlace]) -> String {
 #[cfg(test)]
 mod tests {
     use protocol::{
+        anonymous_volume::name_in_files,
         compose_project::keep_image_volumes,
         swarm::ImagePaths,
         wire::{ContainerSpec, ReplicatedService, service_spec::Mode, task_spec::Runtime},
@@ -344,6 +353,20 @@ mod tests {
         facts.leaving_services.push(SERVICE.into());
 
         assert!(!is_refused(&facts));
+    }
+
+    #[test]
+    fn anonymous_volume_is_missed_although_only_the_image_declares_its_path() {
+        let name = name_in_files("shop", "db", "/data");
+        let mut spec = database();
+        spec.edit_facts(|facts| facts.project = "shop".into());
+        let copy = FoundVolume { name, ..Default::default() };
+        let places = vec![place_in(&copy, Kind::Volume, &spec, "/data")];
+        let facts = facts_with(FoundData { places, ..Default::default() });
+
+        let plan = plan_data(&[&spec], &[], &facts, &Running::new(), &Default::default());
+
+        assert!(plan.findings.iter().any(|finding| finding.is_harm));
     }
 
     #[test]
