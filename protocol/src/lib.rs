@@ -31,6 +31,7 @@ pub mod http;
 pub mod id;
 pub mod image;
 pub mod image_volume;
+pub mod injected_bugs;
 pub mod local_volume;
 pub mod objects;
 pub mod only_try;

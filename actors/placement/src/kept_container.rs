@@ -28,12 +28,15 @@ pub fn predecessor<'v>(view: &'v View, task: &Task) -> Option<&'v Task> {
     let service = view.service(&task.service_id)?;
     let earlier = last_with_container(view, task)?;
 
+    let is_taken_for_damaged = injected_bug!(CrashingContainerReplaced)
+        && earlier.restarts().is_some_and(|restarts| restarts.is_in_progress());
     let is_kept = earlier.desired_state < TaskState::REMOVE
         && is_same_container(earlier, task)
         && !task.spec.container().is_some_and(names_its_task)
         && !is_forced_to_change(view, service, earlier, task)
         && !runs_beside(service, earlier, task)
         && !has_failed_without_request(earlier, task)
+        && !is_taken_for_damaged
         && !has_new_data(view, earlier, task);
     is_kept.then_some(earlier)
 }

@@ -1,5 +1,7 @@
 //! Whether all the data of a container is on one node, and which move would bring it there.
 
+use protocol::injected_bug;
+
 /// A volume or a directly mounted path, with the node that has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlaceOnNode {
@@ -28,6 +30,10 @@ pub struct ScatteredPlaces {
 impl ContainerPlaces {
     /// Returns the first volume that is apart from the other places. `None` if one node has them all.
     pub fn find_scattered(&self) -> Option<ScatteredPlaces> {
+        if injected_bug!(RunApartFromVolume) {
+            return None;
+        }
+
         let anchor = self.path.as_ref().or(self.volumes.first())?;
         let stray = self.volumes.iter().find(|volume| volume.node_id != anchor.node_id)?;
 

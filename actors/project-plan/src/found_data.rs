@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
+    injected_bug,
     local_volume::is_on_node,
     swarm::{FoundData, FoundVolume, LocalVolume, PrepareRequest, ProjectData, UsedPlace},
 };
@@ -26,7 +27,7 @@ impl StoredProject {
     /// Whether the nodes may have data for a deployment that the record lacks. That is never so for an unchanged project,
     /// except after a restore.
     pub fn may_lack_data_of(&self, request: &PrepareRequest) -> bool {
-        if request.is_for_restart || self.data.is_disposable() {
+        if request.is_for_restart || self.data.is_disposable() || injected_bug!(NodesNotAsked) {
             return false;
         }
 

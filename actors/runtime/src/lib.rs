@@ -2,6 +2,6 @@
 
 pub mod csi;
 pub mod environment;
-#[macro_use]
-pub mod injected_bugs;
 pub mod supervision;
+
+pub use protocol::{injected_bug, injected_bugs};

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use crate::{
     image_volume::VolumeOwner,
+    injected_bug,
     swarm::{PlaceUse, PlaceUses, VolumeCatalog},
 };
 
@@ -34,6 +35,10 @@ pub fn address<'u>(
     backup: &'u VolumeCatalog,
     present: &'u PlaceUses,
 ) -> PlaceAddress<'u> {
+    if injected_bug!(RestoredByName) {
+        return present.of_place(place).next().map_or(PlaceAddress::Unused, PlaceAddress::Mounted);
+    }
+
     let Some(saved) = &backup.uses else { return address_by_name(place, backup, present) };
     let saved_uses = Vec::from_iter(saved.of_place(place));
     if saved_uses.is_empty() {

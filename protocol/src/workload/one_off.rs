@@ -5,6 +5,7 @@ use crate::{
     container_option::{KEEP_IMAGE_VOLUMES, PORT_ADDRESS},
     docker_api::ROLE_LABEL,
     image::is_host,
+    injected_bug,
     objects::Service,
     swarm::{RunOptions, StartRunRequest, Sticky},
     template::{Context, expand},
@@ -43,7 +44,9 @@ impl StartRunRequest {
         // An empty policy has the condition NONE, so the command runs once.
         task.restart = Some(RestartPolicy::default());
         isolate_from_traffic(&mut task, alias_in_stack(source, &name), &options);
-        give_own_anonymous_volumes(&mut task, source, service);
+        if !injected_bug!(RunSharesAnonymousVolumes) {
+            give_own_anonymous_volumes(&mut task, source, service);
+        }
         self.adapt_placement(&mut task);
 
         if let Some(container) = task.container_mut() {

@@ -131,7 +131,19 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("swarm-client", &["compose", "problems", "rollout"]),
     ("swarm-ui", &["swarm-client"]),
     ("swarmctl", &["backup", "compose", "logins", "rollout", "swarm-*"]),
-    ("tests", &["actors", "backup", "compose", "network", "project-plan", "rollout", "swarmd"]),
+    (
+        "tests",
+        &[
+            "actors",
+            "backup",
+            "compose",
+            "network",
+            "node-containers",
+            "project-plan",
+            "rollout",
+            "swarmd",
+        ],
+    ),
 ];
 
 /// Upward dependencies of tests that make their changes through the control API.

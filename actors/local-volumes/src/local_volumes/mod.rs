@@ -29,6 +29,7 @@ mod transfers;
 
 pub use self::stack_chores::ChoreRunner;
 pub use self::{
-    binder::VolumeBinder, calls::VolumeCalls, folder_surveyor::FolderSurveyor, mover::VolumeMover,
-    original_keeper::OriginalKeeper, surveyor::VolumeSurveyor,
+    binder::VolumeBinder, calls::VolumeCalls, folder_surveyor::FolderSurveyor,
+    logic::backup::paths::lacks_data, mover::VolumeMover, original_keeper::OriginalKeeper,
+    surveyor::VolumeSurveyor,
 };

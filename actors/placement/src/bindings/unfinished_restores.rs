@@ -40,7 +40,11 @@ pub fn describe_copy(view: &View, copy: &LocalVolume) -> Option<String> {
 }
 
 /// Says why a task must wait; `None` if none of its places has a mark.
-pub(super) fn describe_wait(view: &View, task: &Task) -> Option<Sentence> {
+pub fn describe_wait(view: &View, task: &Task) -> Option<Sentence> {
+    if injected_bug!(UnfinishedRestoreIgnored) {
+        return None;
+    }
+
     // Most clusters have no mark, and need no record to be decoded.
     view.states::<UnfinishedRestore>("").next()?;
 

@@ -4,6 +4,7 @@
 //! so one is renewed only if the new image has files for it. Its earlier files are set aside.
 
 use protocol::{
+    injected_bug,
     local_volume::DOCKER,
     swarm::{DataUse, LocalVolume, ProjectData, ProjectFacts, VolumeRenewal, data_use::Kind},
     wire::{ServiceSpec, service_spec::Mode},
@@ -36,7 +37,8 @@ pub fn renewal_of(
             volumes.extend(unbound_copies(facts, volume));
         }
     }
-    (!volumes.is_empty()).then(|| VolumeRenewal { service: service.to_owned(), volumes })
+    let is_due = !volumes.is_empty() && !injected_bug!(AnonymousVolumeNotRenewed);
+    is_due.then(|| VolumeRenewal { service: service.to_owned(), volumes })
 }
 
 /// Returns the copies of a volume that only the nodes know, as those of a global service.

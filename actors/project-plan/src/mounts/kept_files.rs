@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use protocol::{
+    injected_bug,
     project_path::{FILE_NAME, volume_of},
     swarm::{
         KeptSecret, MountPlace, MountSource,
@@ -31,6 +32,10 @@ impl MountPlanner<'_> {
     /// Returns the files that a service gets in place of a missing or empty source. Returns `None` if the source has files, or
     /// if no earlier deployment has any.
     pub(super) fn kept_files(&self, mount: &Mount, spec: &ServiceSpec) -> Option<KeptFiles> {
+        if injected_bug!(EmptySourceReplacesFiles) {
+            return None;
+        }
+
         let is_placed = self.sources.is_of_node(mount) || self.recorded_place(mount).is_some();
         if self.cluster.resets_places || is_placed || !self.lacks_files(mount) {
             return None;

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use protocol::{
     finding::{Finding, FindingCode},
+    injected_bug,
     swarm::{MountPlace, MountSource, ProjectCheckout, ProjectRecord},
 };
 
@@ -26,7 +27,9 @@ impl ChangedLink {
         let identity = &checkout.origin.as_ref()?.folder_identity;
         let source = source_of(key, checkout)?;
 
-        let has_changed = place.is_linked_from(identity) && !leads_to(source, place);
+        let has_changed = place.is_linked_from(identity)
+            && !leads_to(source, place)
+            && !injected_bug!(ChangedLinkIgnored);
         (has_changed && !source.lacks_files()).then(|| Self {
             key: key.to_owned(),
             earlier: place.path.clone(),

@@ -7,14 +7,11 @@ use protocol::{
     swarm::ProjectData,
     wire::Service,
 };
+use rollout::plan::profiles::services_of_inactive_profiles;
 use swarm_client::{Error, object::service::name};
 
 use super::target::DeployedProject;
-use crate::stack::{
-    files::ProjectFiles,
-    objects::{self, spec_of},
-    project::file_key,
-};
+use crate::stack::{files::ProjectFiles, objects, project::file_key};
 
 /// The part of a project that the user has selected for removal.
 pub(super) enum SelectedPart {
@@ -76,29 +73,15 @@ impl RemovalScope<'_> {
         Ok(SelectedPart::Services(selected))
     }
 
-    /// Returns the deployed services whose profiles are not active, with the jobs of their hooks. A service that only `run`
-    /// has used is not among them: it has no container, and would keep `down` from removing the networks.
+    /// Returns the deployed services whose profiles are not active, with the jobs of their hooks.
     pub(super) fn services_of_other_profiles(
         &self,
         project: &DeployedProject,
     ) -> Result<BTreeSet<String>, Error> {
         let keys = self.files.keys_of_other_profiles()?;
-        let mut others = BTreeSet::new();
+        let names = keys.iter().map(|key| compose::project_service_name(&project.name, key));
 
-        for key in &keys {
-            let service_name = compose::project_service_name(&project.name, key);
-            let deployed = project.named(&service_name);
-            if deployed.is_some_and(|service| !spec_of(service).is_placeholder()) {
-                others.insert(service_name);
-            }
-        }
-
-        for job in &project.services {
-            if spec_of(job).hook_owner().is_some_and(|owner| others.contains(owner)) {
-                others.insert(name(job).to_owned());
-            }
-        }
-        Ok(others)
+        Ok(services_of_inactive_profiles(&project.services, &Vec::from_iter(names)))
     }
 
     /// Returns the deployed services that the files of `-f` neither define, nor are known to have defined.

@@ -12,6 +12,7 @@ use std::{
 };
 
 use node_os::atomic_file::{MODE_PRIVATE, write_durable};
+use protocol::injected_bug;
 use ring::digest::{Context, SHA256, digest};
 use serde::{Deserialize, Serialize};
 
@@ -102,7 +103,9 @@ impl JournalBase {
             JournalFate::Kept
         } else if file.has_folder && file.folder != self.folder {
             JournalFate::Superseded
-        } else if self.content.as_ref().is_some_and(has_content) {
+        } else if self.content.as_ref().is_some_and(has_content)
+            && !injected_bug!(JournalOfCopyDropped)
+        {
             JournalFate::Inherited
         } else {
             JournalFate::Outdated

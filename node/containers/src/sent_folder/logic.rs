@@ -4,7 +4,7 @@
 //! files only if its wish is newer than they are, and not when it merely starts with an older image.
 
 use bytes::Bytes;
-use protocol::swarm::SentFolderRecord;
+use protocol::{injected_bug, swarm::SentFolderRecord};
 
 /// How long the permission to overwrite counts. A deployment that was given up must not overwrite files days later.
 const OVERWRITE_SECONDS: u64 = 3600;
@@ -47,7 +47,8 @@ pub(super) fn need(record: &SentFolderRecord, wish: &TaskWish, unix_seconds: u64
     }
     // The same image is announced again if a declaration has released changes that were withheld.
     let has_image = record.image == wish.image && announcement.is_none();
-    if record.versions.is_empty() || has_image {
+    let is_skipped = injected_bug!(RunKeepsOldFiles) && wish.service.is_none();
+    if record.versions.is_empty() || has_image || is_skipped {
         return Need::Nothing;
     }
 

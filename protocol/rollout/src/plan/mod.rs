@@ -7,6 +7,7 @@ pub mod consequences;
 pub mod data;
 pub mod database_ports;
 pub mod middlewares;
+pub mod profiles;
 pub mod replica_writers;
 pub mod routes;
 pub mod run_data;

@@ -11,6 +11,7 @@ use std::{
 
 use protocol::{
     finding::{Finding, FindingCode},
+    injected_bug,
     swarm::{MountPlace, PrepareRequest, ProjectCheckout},
 };
 
@@ -104,7 +105,8 @@ pub fn writes_of_other_checkout(
     role: &CheckoutRole,
 ) -> Vec<Finding> {
     let Some(checkout) = &request.checkout else { return Vec::new() };
-    if matches!(role, CheckoutRole::Last | CheckoutRole::Next) {
+    if matches!(role, CheckoutRole::Last | CheckoutRole::Next) || injected_bug!(CloneWritesLiveData)
+    {
         return Vec::new();
     }
 

@@ -38,15 +38,16 @@ pub(crate) fn missing(view: &View, path: &ProjectPath) -> BackupOmission {
 
 /// Whether a listed path no longer leads to the data of its tasks. A running container keeps the folder or the file of its
 /// start.
-pub(crate) fn lacks_data(copy: &LocalVolume) -> bool {
+pub fn lacks_data(copy: &LocalVolume) -> bool {
     let Some(path) = &copy.project_path else { return false };
     let has_lost_files = matches!(
         path.state(),
         FolderState::Emptied | FolderState::Deleted | FolderState::Superseded
     );
 
-    has_lost_files
-        || (path.state() == FolderState::Replaced && copy.is_open && !is_settings_file(path))
+    let counts_as_new = is_settings_file(path) || injected_bug!(ReplacedFileSaved) && path.is_file;
+
+    has_lost_files || (path.state() == FolderState::Replaced && copy.is_open && !counts_as_new)
 }
 
 /// Whether a path is a file that only people write, such as `nginx.conf`. Editors replace such a file, and the new one counts.

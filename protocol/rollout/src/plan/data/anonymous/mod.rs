@@ -12,6 +12,7 @@ use protocol::{
     container_option::Instruction,
     finding::{Finding, FindingCode},
     image_volume::VolumeOwner,
+    injected_bug,
     local_volume::SLOT_SUFFIX,
     swarm::{ImagePaths, ProjectData, Sticky, data_use::Kind},
     wire::{Mount, Service, ServiceSpec, service_spec::Mode},
@@ -64,11 +65,15 @@ pub fn assign(services: &mut [WrittenService], known: KnownVolumes<'_>) -> Vec<F
     let mut findings = Vec::new();
 
     for index in 0..services.len() {
-        if services[index].spec.hook_owner().is_none() {
+        if services[index].spec.hook_owner().is_none()
+            && !injected_bug!(AnonymousVolumeNotInherited)
+        {
             findings.extend(keep_earlier_volumes(services, index, known));
         }
     }
-    findings.extend(sharing::share_image_volumes(services, known));
+    if !injected_bug!(ImageVolumesNotShared) {
+        findings.extend(sharing::share_image_volumes(services, known));
+    }
     findings
 }
 

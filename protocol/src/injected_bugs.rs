@@ -1,4 +1,4 @@
-//! Bugs that the checkers of the simulation must find. Each bug is one line in the affected code.
+//! Bugs that the checkers of the simulation, or the models of project data, must find. Each bug is one line in the affected code.
 //! Code that authorizes calls contains none: the simulation injects these bugs where it calls that
 //! code. Only builds with the feature `injected-bugs` contain the bugs, and a run must enable them
 //! one by one.
@@ -147,6 +147,40 @@ mod bugs {
         AddressHeldTwice,
         /// A node restarts a container after a reboot without asking a manager.
         RestartUnconfirmed,
+        /// A container that is pinned to a node starts there although its volume is on another.
+        RunApartFromVolume,
+        /// A run in a scratch clone writes to the folders of the deployed project.
+        CloneWritesLiveData,
+        /// A run does not get the edits of a sent folder.
+        RunKeepsOldFiles,
+        /// A read-only folder that a checkout lacks replaces the deployed files.
+        EmptySourceReplacesFiles,
+        /// A backup saves a file that was replaced under its running container.
+        ReplacedFileSaved,
+        /// A file that is copied away and back loses its journal.
+        JournalOfCopyDropped,
+        /// A task starts although a restore has replaced only some of its places.
+        UnfinishedRestoreIgnored,
+        /// A restore fills the place with the saved name, whatever its service mounts now.
+        RestoredByName,
+        /// A deployment does not ask the nodes for data that the record lacks.
+        NodesNotAsked,
+        /// A folder that moves back to its node does not take its old path again.
+        ReturnedFolderStaysVolume,
+        /// After `down`, an anonymous volume hides the files of a new image.
+        AnonymousVolumeNotRenewed,
+        /// A run mounts the anonymous volumes of its service.
+        RunSharesAnonymousVolumes,
+        /// `volumes_from` leaves out the volumes that an image declares.
+        ImageVolumesNotShared,
+        /// A path gets a new volume when the files begin or cease to declare it.
+        AnonymousVolumeNotInherited,
+        /// A deployment keeps the old target of a link.
+        ChangedLinkIgnored,
+        /// A plain `down` removes the services of inactive profiles.
+        InactiveProfileRemoved,
+        /// A restart replaces a container that is in a crash loop.
+        CrashingContainerReplaced,
     }
 
     thread_local! {
