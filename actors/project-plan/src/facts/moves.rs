@@ -47,6 +47,9 @@ fn record_volume(
     moved: &ProjectPath,
     new_id: &mut impl FnMut() -> String,
 ) {
+    // A folder that returns is still behind its link, which the user may then point elsewhere.
+    let former_link = record.places.get(&moved.key).map(|place| place.link_folder_identity.clone());
+
     let part = |id| MountPlace { id, part_of: moved.key.clone(), ..Default::default() };
     for place in record.places.values_mut() {
         if place.node_id == moved.node_id && moved.provides(&place.path) {
@@ -67,7 +70,12 @@ fn record_volume(
             Some(place) if moved.is_written => place.id,
             Some(_) | None => new_id(),
         };
-        let volume = MountPlace { id, is_file: moved.is_file, ..Default::default() };
+        let volume = MountPlace {
+            id,
+            is_file: moved.is_file,
+            link_folder_identity: former_link.unwrap_or_default(),
+            ..Default::default()
+        };
         record.places.insert(moved.key.clone(), volume);
     }
 }

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use protocol::{
     container_option::{FILL_VOLUME, Instruction},
+    injected_bug,
     project_path::{FILE_NAME, volume_of},
     swarm::{MountPlace, ProjectPath, ProjectRecord, data_use::Kind},
     wire::{ContainerSpec, ServiceSpec, mount::Type},
@@ -13,6 +14,10 @@ use rollout::plan::data::normalized;
 /// Makes later deployments and rollbacks mount the path in place of its volume. Places keep their IDs. The `users` are the
 /// names of the services that mount the volume.
 pub fn record_return(record: &mut ProjectRecord, returned: &ProjectPath, users: &[String]) {
+    if injected_bug!(ReturnedFolderStaysVolume) {
+        return;
+    }
+
     for (key, place) in &mut record.places {
         if *key == returned.key || place.part_of == returned.key {
             let inner = Path::new(key).strip_prefix(&returned.key).unwrap_or(Path::new(""));
@@ -20,6 +25,7 @@ pub fn record_return(record: &mut ProjectRecord, returned: &ProjectPath, users: 
                 id: place.id.clone(),
                 node_id: returned.node_id.clone(),
                 path: path_of_part(&returned.path, inner),
+                link_folder_identity: place.link_folder_identity.clone(),
                 ..Default::default()
             };
         }
