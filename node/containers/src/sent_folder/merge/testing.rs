@@ -3,9 +3,10 @@
 use std::{collections::BTreeMap, io, path::Path};
 
 use bytes::Bytes;
-use protocol::swarm::{FolderListing, ListedEntry, SentFolderRecord};
+use protocol::swarm::{FolderAnnouncement, FolderListing, ListedEntry, SentFolderRecord};
 
 use super::{FoundEntry, Merge, MergeRequest, NodeFiles, as_path};
+use crate::sent_folder::logic::{Need, TaskWish, need};
 
 /// A unique token for the content of each file, by its path in a folder.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -49,6 +50,26 @@ impl Tokens {
             merge.record_data(record);
         }
         Some(merge.withheld.into_iter().collect())
+    }
+
+    /// Announces the `wanted` files, and starts a run on this volume. Returns as [`Self::merge`] does.
+    pub(crate) fn merge_for_run(
+        &mut self,
+        record: &mut SentFolderRecord,
+        wanted: &Self,
+    ) -> Option<Vec<Bytes>> {
+        let wish = TaskWish { service: None, image: "edited".to_owned(), restoration: 0 };
+        let announcement = FolderAnnouncement { image: wish.image.clone(), ..Default::default() };
+        let announced = SentFolderRecord {
+            image: "deployed".to_owned(),
+            announcement: Some(announcement),
+            ..record.clone()
+        };
+
+        if need(&announced, &wish, 0) == Need::Nothing {
+            return Some(Vec::new());
+        }
+        self.merge(record, wanted)
     }
 }
 

@@ -182,7 +182,7 @@ impl ModelCluster {
     }
 }
 
-fn node(id: &str) -> wire::Node {
+pub(super) fn node(id: &str) -> wire::Node {
     let docker = wire::PluginDescription { r#type: "Runtime".into(), name: "docker".into() };
     let engine = wire::EngineDescription {
         engine_version: "26.0.0".into(),

@@ -84,6 +84,16 @@ impl ModelDisk {
         self.entries.retain(|path, _| !path.starts_with(folder));
     }
 
+    /// Puts another folder with these files at a path.
+    pub(super) fn replace(&mut self, folder: &Path, files: &Tokens) {
+        self.delete(folder);
+        self.create_folder(folder);
+
+        for (inner, token) in &files.0 {
+            self.write(&folder.join(inner), *token);
+        }
+    }
+
     pub(super) fn rename(&mut self, from: &Path, to: &Path) {
         let moved = Vec::from_iter(self.entries.extract_if(.., |path, _| path.starts_with(from)));
 

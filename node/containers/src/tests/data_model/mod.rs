@@ -1,22 +1,27 @@
 //! Runs random sequences of edits, deployments, stops, crashes, clones and moves through the real plan of mounts, record of data, merge and
 //! check of the node, over disks that are maps. The model judges only by what containers read at their paths.
+//! [`operations`] adds the commands around a deployment, and [`single_file`] the journals of databases.
 //! `SWARM_MODEL_SEQUENCES` sets the number of sequences, and `SWARM_MODEL_SEED` their seed.
 
 mod cluster;
 mod deployment;
 mod disk;
+#[cfg(feature = "injected-bugs")]
+mod faults;
+mod operations;
 mod oracle;
 mod project;
+mod search;
+mod single_file;
 mod steps;
 mod used_places;
-
-use std::env;
 
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 
 use self::{
     oracle::ProjectModel,
     project::{ComposeFile, DATABASE, Selection, Storage},
+    search::{seed, sequence_count},
     steps::{Deployment, Disturbance, Machine, ModelStep, any_file, any_step},
 };
 
@@ -36,8 +41,7 @@ enum DisabledRule {
 fn search(disabled: Option<DisabledRule>, config: Config) -> Result<(), String> {
     let sequences = (any_file(), proptest::collection::vec(any_step(), 1..30));
 
-    let seed = env::var("SWARM_MODEL_SEED").map_or(96, |text| text.parse().unwrap());
-    let config = Config { rng_seed: RngSeed::Fixed(seed), failure_persistence: None, ..config };
+    let config = Config { rng_seed: RngSeed::Fixed(seed()), failure_persistence: None, ..config };
     let outcome = TestRunner::new(config).run(&sequences, |(file, steps)| {
         let mut model = ProjectModel::new(file, disabled);
         steps.into_iter().try_for_each(|step| model.run(step))
@@ -47,7 +51,7 @@ fn search(disabled: Option<DisabledRule>, config: Config) -> Result<(), String> 
 
 #[test]
 fn no_sequence_starts_a_path_without_its_data() {
-    let cases = env::var("SWARM_MODEL_SEQUENCES").map_or(1_000, |text| text.parse().unwrap());
+    let cases = sequence_count(1_000);
 
     assert_eq!(search(None, Config::with_cases(cases)), Ok(()));
 }

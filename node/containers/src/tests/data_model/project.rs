@@ -215,7 +215,7 @@ impl Checkout<'_> {
     }
 }
 
-fn spec(name: &str, mounts: Vec<Mount>) -> ServiceSpec {
+pub(super) fn spec(name: &str, mounts: Vec<Mount>) -> ServiceSpec {
     let mut annotations = Annotations { name: name.to_owned(), ..Default::default() };
     annotations.labels.insert(NAMESPACE_LABEL.to_owned(), PROJECT.to_owned());
     annotations.labels.insert(COMPOSE_LABEL.to_owned(), true.to_string());

@@ -1,0 +1,166 @@
+//! Backups and restores of the two places of the database.
+
+use std::{collections::BTreeMap, path::Path};
+
+use actors_placement::bindings::{
+    MAIN, key,
+    unfinished_restores::{describe_wait, path_key, volume_key},
+};
+use actors_state::store::{Transaction, View};
+use prost_types::Timestamp;
+use protocol::{
+    objects::Service,
+    restore_plan::plan_restore,
+    swarm::{
+        LocalVolume, PlaceUse, PlaceUses, SavedGroup, SavedVolume, UnfinishedRestore,
+        VolumeBinding, VolumeCatalog,
+    },
+};
+
+use super::{
+    super::project::{DATABASE, PROJECT},
+    containers::{Place, new_task},
+    world::{StoredService, World},
+};
+use crate::sent_folder::testing::Tokens;
+
+#[derive(Clone)]
+pub(super) struct ModelBackup {
+    catalog: VolumeCatalog,
+    /// By their IDs, which are the targets of their places.
+    archives: BTreeMap<String, Tokens>,
+}
+
+/// How a restore has ended that was not refused.
+#[derive(Debug, PartialEq)]
+pub(super) enum RestoreEnd {
+    Complete,
+    /// Its client has lost its power.
+    Interrupted,
+}
+
+impl World {
+    pub(super) fn back_up(&mut self) -> Result<ModelBackup, String> {
+        let catalog = self.catalog()?;
+        self.end_container(DATABASE);
+        self.survive_power_cut();
+
+        let places = self.store.services[DATABASE].places().into_iter();
+        let archives = places.map(|(target, place)| (target, self.files_in(&place))).collect();
+        self.start_waiting_tasks();
+        Ok(ModelBackup { catalog, archives })
+    }
+
+    /// `volume restore --replace`. Fails with the refusal.
+    pub(super) fn restore(&mut self, backup: &ModelBackup) -> Result<RestoreEnd, String> {
+        let selected = Vec::from_iter(&backup.catalog.groups);
+        let plan = plan_restore(&backup.catalog, &selected, &[], &self.catalog()?);
+        if !plan.refusals.is_empty() {
+            return Err(plan.refusals.join("; "));
+        }
+
+        for group in &plan.groups {
+            self.end_container(DATABASE);
+            self.store.restore_marks = group.volumes.iter().map(|one| self.mark_key(one)).collect();
+
+            for volume in &group.volumes {
+                if self.loses_power() {
+                    return Ok(RestoreEnd::Interrupted);
+                }
+                self.replace_place(volume, &backup.archives[&volume.archive_id]);
+            }
+
+            self.store.restore_marks.clear();
+            self.survive_power_cut();
+        }
+        self.start_waiting_tasks();
+        Ok(RestoreEnd::Complete)
+    }
+
+    /// Whether the leader holds the tasks of a service back, because a restore of its places is unfinished.
+    pub(super) fn awaits_restore(&self, service: &StoredService) -> bool {
+        if self.store.restore_marks.is_empty() {
+            return false;
+        }
+
+        let mut tx = Transaction::begin(&View::default());
+        for stored in self.store.services.values() {
+            tx.create(Service::from(stored.to_wire())).unwrap();
+        }
+        tx.put_project(PROJECT, &self.store.record()).unwrap();
+
+        for (volume, node_id) in self.bindings() {
+            let binding = VolumeBinding { node_id, ..Default::default() };
+            tx.put_state(&key(&volume, MAIN), &binding).unwrap();
+        }
+        for mark in &self.store.restore_marks {
+            tx.put_state(mark, &UnfinishedRestore { archive_id: mark.clone() }).unwrap();
+        }
+
+        let view = tx.seal(1, Timestamp::default()).view;
+        describe_wait(&view, &new_task(service, "")).is_some()
+    }
+
+    fn mark_key(&self, volume: &SavedVolume) -> String {
+        match volume.project_path() {
+            Some(path) => path_key(path),
+            None => {
+                volume_key(&volume.name, &self.bindings().remove(&volume.name).unwrap_or_default())
+            }
+        }
+    }
+
+    fn replace_place(&mut self, volume: &SavedVolume, archive: &Tokens) {
+        match volume.project_path() {
+            Some(path) => self.disk.replace(Path::new(&path.path), archive),
+            None => self.volumes.entry(volume.name.clone()).or_default().files = archive.clone(),
+        }
+    }
+
+    /// Lists the places and the uses of the database, as the leader does.
+    fn catalog(&self) -> Result<VolumeCatalog, String> {
+        let service = &self.store.services[DATABASE];
+        let paths = self.direct_paths();
+
+        let mut group = SavedGroup { node_id: self.node_for(service), ..Default::default() };
+        let mut listed = PlaceUses::default();
+        listed.deployed_services.insert(DATABASE.to_owned(), PROJECT.to_owned());
+
+        for (target, place) in service.places() {
+            let (name, project_path) = match place {
+                Place::Volume(name) => (name, None),
+                Place::Folder(folder) => {
+                    let found = paths.iter().find(|path| Path::new(&path.path) == folder);
+                    let path = found.ok_or_else(|| format!("the leader does not list {target}"))?;
+                    (path.name(), Some(path.clone()))
+                }
+                Place::Private(_) => continue,
+            };
+
+            let copy = LocalVolume {
+                name: name.clone(),
+                project_path: project_path.clone().map(Box::new),
+                ..Default::default()
+            };
+            group.volumes.push(SavedVolume {
+                name: name.clone(),
+                copy: Some(copy),
+                archive_id: target.clone(),
+                ..Default::default()
+            });
+            listed.uses.push(PlaceUse { target, place: name, project_path, ..use_by_database() });
+        }
+        Ok(VolumeCatalog { groups: vec![group], uses: Some(listed), ..Default::default() })
+    }
+}
+
+fn use_by_database() -> PlaceUse {
+    PlaceUse {
+        project: PROJECT.to_owned(),
+        service: DATABASE.to_owned(),
+        slot: 1,
+        is_written: true,
+        is_deployed: true,
+        ..Default::default()
+    }
+}
