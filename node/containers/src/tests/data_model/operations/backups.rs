@@ -10,7 +10,10 @@ use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     objects::Service,
-    restore_plan::plan_restore,
+    restore_plan::{
+        plan_restore,
+        spec_uses::{image_use, path_uses, volume_use},
+    },
     swarm::{
         LocalVolume, PlaceUse, PlaceUses, SavedGroup, SavedVolume, UnfinishedRestore,
         VolumeBinding, VolumeCatalog,
@@ -117,50 +120,50 @@ impl World {
         }
     }
 
-    /// Lists the places and the uses of the database, as the leader does.
+    /// Lists the places and the uses of the database, as the leader does. Fails if it would miss a place.
     fn catalog(&self) -> Result<VolumeCatalog, String> {
         let service = &self.store.services[DATABASE];
-        let paths = self.direct_paths();
+        let uses = self.uses_of(service);
+        if uses.len() != service.places().len() {
+            return Err(format!("the leader lists only {uses:?}"));
+        }
 
-        let mut group = SavedGroup { node_id: self.node_for(service), ..Default::default() };
-        let mut listed = PlaceUses::default();
-        listed.deployed_services.insert(DATABASE.to_owned(), PROJECT.to_owned());
+        let volumes = uses.iter().map(saved_volume).collect();
+        let group = SavedGroup { node_id: self.node_for(service), volumes, ..Default::default() };
+        let deployed_services = BTreeMap::from([(DATABASE.to_owned(), PROJECT.to_owned())]);
+
+        let listed = PlaceUses { uses, deployed_services };
+        Ok(VolumeCatalog { groups: vec![group], uses: Some(listed), ..Default::default() })
+    }
+
+    fn uses_of(&self, service: &StoredService) -> Vec<PlaceUse> {
+        let spec = &service.spec;
+        let mounts = &spec.container().expect("a container").mounts;
+        let mut uses = path_uses(spec, &self.direct_paths());
 
         for (target, place) in service.places() {
-            let (name, project_path) = match place {
-                Place::Volume(name) => (name, None),
-                Place::Folder(folder) => {
-                    let found = paths.iter().find(|path| Path::new(&path.path) == folder);
-                    let path = found.ok_or_else(|| format!("the leader does not list {target}"))?;
-                    (path.name(), Some(path.clone()))
-                }
-                Place::Private(_) => continue,
-            };
+            let Place::Volume(name) = place else { continue };
 
-            let copy = LocalVolume {
-                name: name.clone(),
-                project_path: project_path.clone().map(Box::new),
-                ..Default::default()
-            };
-            group.volumes.push(SavedVolume {
-                name: name.clone(),
-                copy: Some(copy),
-                archive_id: target.clone(),
-                ..Default::default()
+            uses.push(match mounts.iter().find(|mount| mount.target == target) {
+                Some(mount) => volume_use(spec, 1, mount, name),
+                None => image_use(spec, 1, &target, name),
             });
-            listed.uses.push(PlaceUse { target, place: name, project_path, ..use_by_database() });
         }
-        Ok(VolumeCatalog { groups: vec![group], uses: Some(listed), ..Default::default() })
+        uses
     }
 }
 
-fn use_by_database() -> PlaceUse {
-    PlaceUse {
-        project: PROJECT.to_owned(),
-        service: DATABASE.to_owned(),
-        slot: 1,
-        is_written: true,
-        is_deployed: true,
+fn saved_volume(place_use: &PlaceUse) -> SavedVolume {
+    let copy = LocalVolume {
+        name: place_use.place.clone(),
+        project_path: place_use.project_path.clone().map(Box::new),
+        ..Default::default()
+    };
+
+    SavedVolume {
+        name: place_use.place.clone(),
+        copy: Some(copy),
+        archive_id: place_use.target.clone(),
         ..Default::default()
     }
 }
