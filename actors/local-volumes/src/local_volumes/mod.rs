@@ -6,6 +6,7 @@ mod binder;
 mod calls;
 mod export;
 mod folder_surveyor;
+mod found_copies;
 mod found_data;
 mod group_members;
 mod holders;

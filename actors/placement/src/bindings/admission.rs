@@ -2,19 +2,20 @@
 //!
 //! Without this check, the tasks would wait. The check only stops a command before it replaces tasks that work.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use actors_state::store::View;
+use actors_state::store::{Transaction, View};
 use project_plan::container_places::{ContainerPlaces, PlaceOnNode, ScatteredPlaces};
 use protocol::{
     local_volume::is_system_path,
     objects::{Node, Service},
     remedy,
+    swarm::{VolumeBinding, missing_paths::Nodes},
     wire::{TaskSpec, node_status::State},
 };
 
 use super::{
-    MAIN, UsedVolume, VolumeHome, VolumeUser, binding, describe_unfit_copy,
+    MAIN, UsedVolume, VolumeHome, VolumeUser, binding, describe_unfit_copy, key,
     pinned::pinned_service,
     record,
     remedies::{is_usable, node_argument},
@@ -26,15 +27,58 @@ use crate::spec::satisfies_constraints;
 /// How many slots of a service are checked. The tasks of further slots wait instead.
 const SLOTS_MAX: u64 = 100;
 
+/// The nodes that have answered that they have a copy, by the name of the volume.
+pub type FoundCopies = BTreeMap<String, Nodes>;
+
 /// Fails if the change from `deployed` to `wanted` would keep a container from its data. The error names the way out.
 ///
 /// A conflict that the deployed spec has already is no reason to refuse, so that the service can still be scaled or stopped.
 pub fn check(view: &View, deployed: Option<&Service>, wanted: &Arc<Service>) -> Result<(), String> {
+    check_with_copies(view, deployed, wanted, &FoundCopies::new())
+}
+
+/// As [`check`], for a caller that has asked the nodes. It also covers volumes that no task has used yet, such as those of
+/// Compose or of `docker volume create`.
+pub fn check_with_copies(
+    view: &View,
+    deployed: Option<&Service>,
+    wanted: &Arc<Service>,
+    found: &FoundCopies,
+) -> Result<(), String> {
     if wanted.spec.is_placeholder() {
         return Ok(());
     }
     let deployed = deployed.filter(|deployed| !deployed.spec.is_placeholder());
-    check_global(view, deployed, wanted)?;
+    let draft = with_found_copies_bound(view, wanted, found);
+
+    check_global(&draft, deployed, wanted, found)?;
+    check_slots(&draft, deployed, wanted)
+}
+
+/// Returns the store as it will be once the binder has found the only copies of the volumes of a service.
+fn with_found_copies_bound(view: &View, service: &Service, found: &FoundCopies) -> Transaction {
+    let mut draft = Transaction::begin(view);
+
+    for mount in service.task_spec().into_iter().flat_map(TaskSpec::binding_mounts) {
+        let Some(nodes) = found.get(&mount.source) else { continue };
+
+        if let [node_id] = nodes.ids.as_slice()
+            && binding(view, &mount.source, MAIN).is_none()
+        {
+            let main = VolumeBinding { node_id: node_id.clone(), ..Default::default() };
+            // A volume that exceeds the limits of a transaction is left to the scheduler.
+            draft.put_state(&key(&mount.source, MAIN), &main).ok();
+        }
+    }
+    draft
+}
+
+/// Fails if a slot or a job gets a conflict that its deployed spec does not have.
+fn check_slots(
+    view: &View,
+    deployed: Option<&Service>,
+    wanted: &Arc<Service>,
+) -> Result<(), String> {
     if let Some(scattered) = scattered_paths_of_run(view, wanted) {
         return Err(PlaceConflict::Scattered(scattered).describe(view));
     }
@@ -232,7 +276,12 @@ fn scattered_paths_of_run(view: &View, run: &Service) -> Option<ScatteredPlaces>
 }
 
 /// Fails if a global service begins to mount the volume of another service, and would also run on a node without its data.
-fn check_global(view: &View, deployed: Option<&Service>, wanted: &Service) -> Result<(), String> {
+fn check_global(
+    view: &View,
+    deployed: Option<&Service>,
+    wanted: &Service,
+    found: &FoundCopies,
+) -> Result<(), String> {
     let Some(spec) = wanted.task_spec() else { return Ok(()) };
     let was_mounted = |volume: &str| {
         let deployed_spec = deployed.and_then(Service::task_spec);
@@ -241,7 +290,9 @@ fn check_global(view: &View, deployed: Option<&Service>, wanted: &Service) -> Re
 
     for mount in sharing::mounts_of_global(wanted, spec) {
         let volume = &mount.source;
-        if was_mounted(volume) || record(view, volume).is_remote {
+        // Release 0.6 has given such a service a copy on each node, and `down` keeps these.
+        let has_several_copies = found.get(volume).is_some_and(|nodes| nodes.ids.len() > 1);
+        if was_mounted(volume) || has_several_copies || record(view, volume).is_remote {
             continue;
         }
         let Some(sharer) = sharing::bound_services(view, volume).pop() else { continue };

@@ -7,7 +7,7 @@ use protocol::{
     swarm::{CopyCheck, CopyExpectation, CopyFault, CopyRecord, copy_expectation::Phase},
 };
 
-use super::{UsedVolume, VolumeUser, key, of_volume, record, sharing, users_on};
+use super::{UsedVolume, VolumeUser, external_volumes, key, of_volume, record, sharing, users_on};
 use crate::lasting::is_project_server;
 
 /// Returns the record of the copy on a node. Without one, as for the bindings of 0.3, the copy only has to exist.
@@ -109,14 +109,21 @@ pub fn checks(view: &View, task: &Task) -> Vec<CopyCheck> {
     if task.status.state >= TaskState::RUNNING && !may_restart {
         return Vec::new();
     }
-    let Some(user) = VolumeUser::of(view, task) else { return checks_of_global(view, task) };
-    let node = task.node_id.as_str();
 
+    let mut checks = match VolumeUser::of(view, task) {
+        Some(user) => checks_of_user(view, &user, task.node_id.as_str()),
+        None => checks_of_global(view, task),
+    };
+    external_volumes::forbid_creation(view, task, &mut checks);
+    checks
+}
+
+fn checks_of_user(view: &View, user: &VolumeUser, node: &str) -> Vec<CopyCheck> {
     let mut checks = Vec::new();
-    for volume in user.volumes.iter().filter(|volume| concerns(view, &user, volume, node)) {
+    for volume in user.volumes.iter().filter(|volume| concerns(view, user, volume, node)) {
         // After a restore, a node that has not answered yet may have the right copy.
         let is_fault_final =
-            fault(view, &user, volume, node).is_some() && !record(view, &volume.name).is_restored;
+            fault(view, user, volume, node).is_some() && !record(view, &volume.name).is_restored;
         let starts_with_warning = !user.is_required && is_fault_final;
         if !starts_with_warning {
             checks.push(CopyCheck {

@@ -9,6 +9,7 @@ pub mod admission;
 mod changes;
 mod claim;
 pub mod copies;
+mod external_volumes;
 pub mod hook_volumes;
 pub mod image_volumes;
 mod keeping;

@@ -84,6 +84,7 @@ pub fn plan_data(
         DataPlan { record: next_record(&before, &services, &left_behind), ..Default::default() };
     apply_settings(&mut plan.record, facts, &before);
     claim_new_volumes(&mut plan.record, &facts.external_volumes, cluster);
+    record_external_volumes(&mut plan.record, wanted, facts, running);
 
     // Drop the recorded move of a folder once a service writes to its earlier path, because another folder is there now.
     plan.record
@@ -244,6 +245,31 @@ fn record_left_uses(record: &mut ProjectData, left: &[LeftData<'_>]) {
     record.left_uses.drain(..excess);
 }
 
+/// Records which mounted volumes are external. The files decide for the `wanted` services, and the record for the others.
+fn record_external_volumes(
+    record: &mut ProjectData,
+    wanted: &[&ServiceSpec],
+    facts: &DataFacts,
+    running: &Running,
+) {
+    // A rollback or the update of one service has no files.
+    if facts.origin.is_none() {
+        return;
+    }
+
+    let mounts = |spec: &ServiceSpec, volume: &str| {
+        spec.task.iter().flat_map(|task| task.binding_mounts()).any(|mount| mount.source == volume)
+    };
+    record.external_volumes.retain(|volume| {
+        let mut deployed = running.values().filter_map(|service| service.spec.as_ref());
+        deployed.any(|spec| mounts(spec, volume)) && !wanted.iter().any(|spec| mounts(spec, volume))
+    });
+
+    record.external_volumes.extend_from_slice(&facts.external_volumes);
+    record.external_volumes.sort();
+    record.external_volumes.dedup();
+}
+
 /// Makes a project the owner of the volumes that it is the first to use.
 fn claim_new_volumes(record: &mut ProjectData, external: &[String], cluster: &DataSnapshot) {
     claim(record, |DataUse { location: volume, .. }| {
@@ -264,4 +290,40 @@ fn claim(record: &mut ProjectData, is_own: impl Fn(&DataUse) -> bool) {
     record.own_volumes.extend(own.map(|one| one.location.clone()));
     record.own_volumes.sort();
     record.own_volumes.dedup();
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{
+        swarm::ProjectOrigin,
+        wire::{ContainerSpec, Mount, TaskSpec, task_spec::Runtime},
+    };
+
+    use super::*;
+
+    fn mounting(volume: &str) -> ServiceSpec {
+        let mounts = vec![Mount::of_project_volume("shop", volume, "/data")];
+        let runtime = Some(Runtime::Container(ContainerSpec { mounts, ..Default::default() }));
+
+        ServiceSpec { task: Some(TaskSpec { runtime, ..Default::default() }), ..Default::default() }
+    }
+
+    #[test]
+    fn files_decide_only_for_their_own_services_which_volumes_are_external() {
+        let external_volumes = ["kept", "now-own", "unused"].map(str::to_owned).to_vec();
+        let mut record = ProjectData { external_volumes, ..Default::default() };
+        let deployed = |volume| Service { spec: Some(mounting(volume)), ..Default::default() };
+        let running =
+            Running::from([("a".into(), deployed("kept")), ("b".into(), deployed("now-own"))]);
+        let facts = DataFacts {
+            origin: Some(ProjectOrigin::default()),
+            external_volumes: vec!["added".into()],
+            ..Default::default()
+        };
+
+        let wanted = [&mounting("now-own"), &mounting("added")];
+        record_external_volumes(&mut record, &wanted, &facts, &running);
+
+        assert_eq!(record.external_volumes, ["added", "kept"]);
+    }
 }

@@ -52,6 +52,7 @@ impl MountPlanner<'_> {
             volumes.iter().filter_map(|volume| self.cluster.project.bound_nodes.get(volume));
         let mut node_ids = BTreeSet::from_iter(bound.flatten().map(String::as_str));
         node_ids.extend(volumes.iter().filter_map(|volume| self.node_of_found_volume(volume)));
+        node_ids.extend(volumes.iter().filter_map(|volume| self.node_of_only_copy(volume)));
         if node_ids.is_empty() {
             let expected = volumes.iter().filter_map(|volume| self.expected_nodes.get(volume));
             node_ids.extend(expected.map(String::as_str));
@@ -59,6 +60,16 @@ impl MountPlanner<'_> {
 
         node_ids.retain(|id| self.node(id).is_some());
         node_ids
+    }
+
+    /// For a volume that no task has used, such as an external one, returns the node to which the leader will bind it.
+    fn node_of_only_copy(&self, volume: &str) -> Option<&str> {
+        let [node_id] = self.cluster.answers.volume_copies.get(volume)?.ids.as_slice() else {
+            return None;
+        };
+        let bound = self.cluster.project.bound_nodes.get(volume);
+
+        bound.is_none_or(BTreeSet::is_empty).then_some(node_id.as_str())
     }
 
     /// Records that the new volumes of a service will lie beside its bound ones, so that their other users go there too.

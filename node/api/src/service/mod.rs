@@ -225,7 +225,6 @@ impl Services {
 
     fn shared_routes(&self) -> Routes {
         let control = ControlServer::new(self.control.clone());
-        let updates = UpdatesServer::new(self.control.clone());
         let stack_calls = Arc::new(stacks::StackCalls::new(self.control.clone()));
         let plans = PlansServer::from_arc(stack_calls.clone());
         let stacks = StacksServer::from_arc(stack_calls);
@@ -234,6 +233,7 @@ impl Services {
         let permissions = permissions::PermissionService::new(self.control.clone());
         let advisor = AdvisorServer::new(self.control.clone());
         let volumes = LocalVolumeService { control: self.control.clone(), exec: self.exec.clone() };
+        let updates = UpdatesServer::new(volumes.clone());
         let volume_backups = VolumeBackupsServer::new(volumes.clone());
         let volume_data = VolumeDataServer::new(volumes.clone());
         let folder_merges =

@@ -105,6 +105,10 @@ async fn ask_nodes(
         answers.folder_states.insert(path, state.into());
     }
     answers.found = Box::pin(calls.find_unrecorded_data(request, warnings)).await;
+
+    let specs = Vec::from_iter(request.services.iter().filter_map(|service| service.spec.as_ref()));
+    answers.volume_copies = Box::pin(calls.find_copies(&specs)).await;
+
     for (volume, place) in calls.find_unused_folder_volumes(&request.project).await {
         let content = match place {
             None => Content::Unknown,

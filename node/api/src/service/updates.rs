@@ -13,18 +13,18 @@ use protocol::{
 use rand::rngs::OsRng;
 use tonic::{Request, Response, Status};
 
-use super::{Control, advisor::run_blocking, status::control_error};
+use super::{advisor::run_blocking, local_volumes::LocalVolumeService, status::control_error};
 
 #[tonic::async_trait]
-impl updates_server::Updates for Control {
+impl updates_server::Updates for LocalVolumeService {
     async fn pause(
         &self,
         request: Request<PauseRequest>,
     ) -> Result<Response<PauseResponse>, Status> {
-        let (id, now) = (request.into_inner().service_id, self.now());
-        let (view, service_id) = (self.read().await?, id.clone());
+        let (id, now) = (request.into_inner().service_id, self.control.now());
+        let (view, service_id) = (self.control.read().await?, id.clone());
         run_blocking(move || updates::check_update(&view, &service_id)).await?;
-        self.write(move |transaction| updates::pause(transaction, &id, now)).await?;
+        self.control.write(move |transaction| updates::pause(transaction, &id, now)).await?;
         Ok(Response::new(PauseResponse {}))
     }
 
@@ -32,8 +32,8 @@ impl updates_server::Updates for Control {
         &self,
         request: Request<ResumeRequest>,
     ) -> Result<Response<ResumeResponse>, Status> {
-        let (id, now) = (request.into_inner().service_id, self.now());
-        self.write(move |transaction| updates::resume(transaction, &id, now)).await?;
+        let (id, now) = (request.into_inner().service_id, self.control.now());
+        self.control.write(move |transaction| updates::resume(transaction, &id, now)).await?;
         Ok(Response::new(ResumeResponse {}))
     }
 
@@ -42,8 +42,9 @@ impl updates_server::Updates for Control {
         &self,
         request: Request<PromoteRequest>,
     ) -> Result<Response<PromoteResponse>, Status> {
-        let now = self.now();
-        self.write(move |transaction| updates::promote(transaction, request.get_ref(), now))
+        let now = self.control.now();
+        self.control
+            .write(move |transaction| updates::promote(transaction, request.get_ref(), now))
             .await?;
         Ok(Response::new(PromoteResponse {}))
     }
@@ -56,9 +57,18 @@ impl updates_server::Updates for Control {
     ) -> Result<Response<StartRunResponse>, Status> {
         let new_id = ServiceId::random(&mut OsRng);
         let run = request.get_ref().clone();
-        let now = self.now();
-        let view =
-            self.write(move |transaction| runs::start(transaction, new_id, &run, now)).await?;
+
+        let calls = self.calls().await?;
+        let planned_job = runs::planned_job(&calls.store.view(), &run);
+        let specs = Vec::from_iter(&planned_job);
+        let found = Box::pin(calls.find_copies(&specs)).await;
+
+        let now = self.control.now();
+        let writing = self.control.write(move |transaction| {
+            runs::start(transaction, new_id, &run, now)?;
+            runs::check_found_copies(transaction, &run, &found)
+        });
+        let view = writing.await?;
 
         let job = runs::job_of(&view, request.get_ref())
             .ok_or_else(|| Status::not_found("the service has been removed meanwhile"))?;
@@ -71,8 +81,10 @@ impl updates_server::Updates for Control {
         &self,
         request: Request<StopRunRequest>,
     ) -> Result<Response<StopRunResponse>, Status> {
-        let now = self.now();
-        self.write(move |transaction| runs::stop(transaction, request.get_ref(), now)).await?;
+        let now = self.control.now();
+        self.control
+            .write(move |transaction| runs::stop(transaction, request.get_ref(), now))
+            .await?;
         Ok(Response::new(StopRunResponse {}))
     }
 
@@ -80,7 +92,7 @@ impl updates_server::Updates for Control {
         &self,
         request: Request<HistoryRequest>,
     ) -> Result<Response<HistoryResponse>, Status> {
-        let view = self.read().await?;
+        let view = self.control.read().await?;
         let specs = updates::earlier_specs(&view, &request.get_ref().service_id);
         specs.map(Response::new).map_err(|error| control_error(&error))
     }
@@ -91,11 +103,12 @@ impl updates_server::Updates for Control {
     ) -> Result<Response<RebalanceResponse>, Status> {
         let RebalanceRequest { service_id, dry_run } = request.into_inner();
         let instant = tokio::time::Instant::now().into_std();
-        let (view, now) = (self.read().await?, PlanTime { wall: self.now(), instant });
+        let (view, now) =
+            (self.control.read().await?, PlanTime { wall: self.control.now(), instant });
         let response = run_blocking(move || rebalance::plan(&view, &service_id, now)).await?;
         let moves = response.get_ref().moves.clone();
         if !dry_run && !moves.is_empty() {
-            self.write(move |transaction| rebalance::start(transaction, &moves)).await?;
+            self.control.write(move |transaction| rebalance::start(transaction, &moves)).await?;
         }
         Ok(response)
     }

@@ -33,7 +33,12 @@ fn run_with_a_local_folder_never_gets_a_second_copy_of_a_volume() {
 
     let refusal = machine.try_run(&archive).expect_err("the volume is on the worker");
     assert_has(&refusal, "swarmctl volume move shop_data --from w1 --to m1");
-    assert!(!machine.engine.docker("volume ls --quiet").contains("shop_data"));
+
+    // No task has used this volume, so only the worker knows of it.
+    worker_engine.docker("volume create shop_unused");
+    let refusal = machine.try_run(&archive.replace("shop_data", "shop_unused"));
+    assert_has(&refusal.expect_err("it is on the worker"), "move shop_unused --from w1 --to m1");
+    assert!(!machine.engine.docker("volume ls --quiet").contains("shop_"));
 
     machine.run("volume move shop_data --from w1 --to m1");
     machine.run(&archive);

@@ -6,7 +6,10 @@ use std::{ops::RangeInclusive, sync::Arc};
 
 use actors_loops::orchestrator::{runs, task::is_wanted};
 use actors_placement::{
-    bindings::{admission, image_volumes},
+    bindings::{
+        admission::{self, FoundCopies},
+        image_volumes,
+    },
     project_specs,
     singleton::is_live,
 };
@@ -85,6 +88,24 @@ pub fn start(
         )));
     }
     Ok(tx.update(job)?)
+}
+
+/// Returns the spec of the one-off job that a request would create, so that the nodes can be asked for its volumes.
+pub fn planned_job(view: &View, request: &StartRunRequest) -> Option<ServiceSpec> {
+    let source = view.service(&request.service_id.as_str().into())?;
+    request.is_one_off().then(|| request.job_spec(source))
+}
+
+/// Fails if the job that [`start`] has just created is apart from a volume that no task has used yet.
+pub fn check_found_copies(
+    view: &View,
+    request: &StartRunRequest,
+    found: &FoundCopies,
+) -> Result<(), Error> {
+    let Some(job) = job_of(view, request).filter(|_| !found.is_empty()) else { return Ok(()) };
+
+    admission::check_with_copies(view, None, &Arc::new(job.clone()), found)
+        .map_err(Error::FailedPrecondition)
 }
 
 fn check_request_id(id: &str) -> Result<(), Error> {

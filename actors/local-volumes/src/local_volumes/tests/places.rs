@@ -2,8 +2,12 @@
 
 use std::sync::Arc;
 
-use actors_placement::bindings::{Claim, VolumeHome, admission, claim};
-use protocol::swarm::Sticky;
+use actors_placement::bindings::{
+    Claim, VolumeHome,
+    admission::{self, FoundCopies},
+    claim, copies,
+};
+use protocol::swarm::{CopyFault, CopyReport, ProjectData, Sticky, missing_paths::Nodes};
 
 use super::*;
 
@@ -151,4 +155,72 @@ fn global_service_has_a_volume_of_its_own_on_each_node() {
     let agent = add_user(&mut tx, "agent", &["state"], &[], make_global_in_project);
 
     assert_eq!(admission::check(&tx, None, &agent), Ok(()));
+}
+
+fn found_on(volume: &str, nodes: &[&str]) -> FoundCopies {
+    let ids = nodes.iter().map(|&node| node.to_owned()).collect();
+    FoundCopies::from([(volume.to_owned(), Nodes { ids })])
+}
+
+#[test]
+fn volume_that_no_task_has_used_is_refused_apart_from_a_folder() {
+    let mut tx = cluster();
+    let run = add_user(&mut tx, "run", &["old"], &["node.id==b"], |run| {
+        make_run_of_db(run);
+        mount_folder(run);
+    });
+    let check = |node| admission::check_with_copies(&tx, None, &run, &found_on("old", &[node]));
+
+    assert!(check("a").unwrap_err().contains("`swarmctl volume move old --from a --to b`"));
+    assert_eq!(check("b"), Ok(()));
+}
+
+#[test]
+fn global_service_returns_to_the_copies_that_its_nodes_have() {
+    let mut tx = cluster_bound_to("a");
+    let agent = add_user(&mut tx, "agent", &[DATA], &[], make_global_in_project);
+
+    let verdict = admission::check_with_copies(&tx, None, &agent, &found_on(DATA, &["a", "b"]));
+
+    assert_eq!(verdict, Ok(()));
+}
+
+/// Returns the volumes whose absence on the node `b` keeps a task of a service from starting there.
+fn volumes_needed_on_b(view: &View, service: &Service) -> Vec<String> {
+    let task = Task {
+        service_id: service.id.clone(),
+        node_id: "b".into(),
+        spec: service.spec.task.clone().unwrap().into(),
+        ..Default::default()
+    };
+
+    let mut needed = Vec::new();
+    for check in copies::checks(view, &task) {
+        if check.expected.unwrap().fault_of(&CopyReport::default()) == CopyFault::Missing {
+            needed.push(check.volume);
+        }
+    }
+    needed
+}
+
+#[test]
+fn global_task_creates_its_own_volumes_but_no_shared_or_external_one() {
+    let mut tx = cluster_bound_to("a");
+    let agent = add_user(&mut tx, "agent", &[DATA, "own", "kept"], &[], make_global_in_project);
+    let data = ProjectData { external_volumes: vec!["kept".into()], ..Default::default() };
+    tx.put_project_data("shop", Some(&data)).unwrap();
+
+    assert_eq!(volumes_needed_on_b(&tx, &agent), [DATA, "kept"]);
+}
+
+#[test]
+fn first_task_creates_no_external_volume() {
+    let mut tx = cluster();
+    let web = add_user(&mut tx, "web", &["own", "kept"], &[], |web| {
+        Arc::make_mut(&mut web.spec).edit_facts(|facts| facts.project = "shop".into());
+    });
+    let data = ProjectData { external_volumes: vec!["kept".into()], ..Default::default() };
+    tx.put_project_data("shop", Some(&data)).unwrap();
+
+    assert_eq!(volumes_needed_on_b(&tx, &web), ["kept"]);
 }

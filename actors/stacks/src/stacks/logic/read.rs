@@ -59,9 +59,12 @@ pub fn get(view: &View, request: &GetStackRequest) -> Result<GetStackResponse, E
 
 /// Returns what the cluster records about a stack, without specs. An unknown stack has empty records.
 fn stored_records(view: &View, name: &str) -> GetStackResponse {
+    let record = view.project(name).unwrap_or_default();
+
     GetStackResponse {
         stack: view.state(name),
-        places: view.project(name).unwrap_or_default().places,
+        places: record.places,
+        folder: record.folder,
         restrictions: view.state(name),
         data: view.project_data(name).map(Box::new),
         is_being_removed: commands::is_being_removed(view, name),

@@ -37,3 +37,15 @@ fn only_a_service_that_waits_for_its_data_is_pinned_to_a_node_that_is_down() {
         assert_eq!(constraints(&mut cluster, &db), [expected]);
     }
 }
+
+#[test]
+fn only_copy_of_a_volume_that_no_task_has_used_counts_as_bound() {
+    let service = "a: {image: a, volumes: [data:/data, /srv:/srv]}";
+    let volume_copies = [("p_data".to_owned(), Nodes { ids: vec!["n2".to_owned()] })].into();
+    let mut cluster = Cluster { volume_copies, ..Cluster::default() };
+
+    let with_bound_volume = constraints(&mut cluster_with_bound_volume(), service);
+
+    assert_eq!(constraints(&mut cluster, service), with_bound_volume);
+    assert_ne!(constraints(&mut Cluster::default(), service), with_bound_volume);
+}

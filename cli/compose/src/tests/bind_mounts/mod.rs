@@ -76,6 +76,7 @@ struct Cluster {
     further_nodes: Vec<&'static str>,
     engine_networks: BTreeMap<String, NetworkNodes>,
     volume_holders: BTreeMap<String, BTreeSet<String>>,
+    volume_copies: BTreeMap<String, Nodes>,
     bound_nodes: BTreeMap<String, BTreeSet<String>>,
     down_node: Option<&'static str>,
     /// Whether no service is deployed, as after `down`.
@@ -127,6 +128,7 @@ impl Cluster {
             missing_paths: Some(self.missing_paths.clone()),
             engine_networks: self.engine_networks.clone(),
             absent_volumes: vec!["p_new".into()],
+            volume_copies: self.volume_copies.clone(),
             ..Default::default()
         };
         for (volume, ids) in &self.volume_holders {

@@ -80,7 +80,9 @@ impl Submission {
             let Some(wanted) = written.service_named(&step.name) else { continue };
             let deployed = view.service_named(&step.name).map(|service| &**service);
 
-            admission::check(written, deployed, wanted).map_err(|reason| ServiceRefusal {
+            let verdict =
+                admission::check_with_copies(written, deployed, wanted, &self.found_copies);
+            verdict.map_err(|reason| ServiceRefusal {
                 name: step.name.clone(),
                 position: self.plan.planner.position(&step.name),
                 error: Error::FailedPrecondition(reason),

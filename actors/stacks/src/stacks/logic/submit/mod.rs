@@ -12,6 +12,7 @@ mod places;
 mod provenance;
 mod rollback;
 
+use actors_placement::bindings::admission::FoundCopies;
 use actors_state::{
     store,
     store::{Transaction, View},
@@ -66,6 +67,8 @@ pub struct Submission {
     layout: Layout,
     /// The places and homes that replace the stored ones, if they change.
     places: Option<ProjectRecord>,
+    /// What the nodes have answered to the first plan about the volumes that services begin to mount.
+    found_copies: FoundCopies,
     /// The record of restrictions that replaces the stored one.
     restrictions: Option<StackRestrictions>,
     /// Part 0 of each new content, which is stored together with the revision.
@@ -109,6 +112,7 @@ impl Submission {
             was_protected: is_protected(view, &stack.name),
             layout: Layout::of(view, &stack.name),
             places: None,
+            found_copies: FoundCopies::new(),
             restrictions: None,
             first_parts: Vec::new(),
             uploads: Vec::new(),

@@ -120,9 +120,12 @@ impl Submission {
             rights::check_places(view, &author, &request.name, &prepared.record)?;
             places = Some(prepared.record.clone());
         }
+        let answers = prepared.preparation.answers.as_ref();
+        let found_copies = answers.map(|answers| answers.volume_copies.clone()).unwrap_or_default();
         set_path_facts(&mut request, prepared);
 
-        Self::of_specs(view, request, places, author, client, now, random)
+        let submission = Self::of_specs(view, request, places, author, client, now, random)?;
+        Ok(Self { found_copies, ..submission })
     }
 }
 
