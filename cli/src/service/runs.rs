@@ -11,6 +11,7 @@ use std::{
 
 use clap::Args;
 use protocol::{
+    finding::Finding,
     id::Id,
     remedy,
     swarm::{JobRun, RunOptions, RunStreams, StartRunRequest, StopRunRequest, job_run::Outcome},
@@ -85,6 +86,9 @@ pub(crate) struct RunFlags {
     /// Whether `--volume` ties the run to this node.
     #[arg(skip)]
     pub(crate) mounts_local_paths: bool,
+    /// What the run changes in sent folders. It is printed once the leader has accepted the run.
+    #[arg(skip)]
+    pub(crate) file_changes: Vec<Finding>,
 }
 
 impl RunFlags {
@@ -133,6 +137,8 @@ pub(crate) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Err
         text::report_line(format!("Error: {error}"));
         process::exit(UNKNOWN_EXIT_CODE)
     });
+    text::findings::print(&flags.file_changes);
+
     if flags.detach {
         text::print_line(&run.job_id)?;
         if flags.options.is_none() {

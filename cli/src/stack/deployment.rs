@@ -277,7 +277,9 @@ impl<'d> Deployment<'d> {
     /// Checks the stack and writes the objects that its services refer to, but no service. Returns their specs.
     pub(super) async fn stage(mut self, client: &mut Client) -> Result<Vec<ServiceSpec>, Error> {
         let mut plan = self.checked_plan(client).await?;
-        self.write_inputs(client, &mut plan).await?;
+        if !self.flags.manner.dry_run {
+            self.write_inputs(client, &mut plan).await?;
+        }
 
         Ok(plan.messages().into_iter().filter_map(|service| service.spec).collect())
     }

@@ -37,32 +37,51 @@ const SHOWN_CODES: [FindingCode; 13] = [
 const HARMS_OF_DEPLOYED_SERVICES: [FindingCode; 2] =
     [FindingCode::SecondWriter, FindingCode::VariableUnset];
 
-/// Returns the specs that the services would get from `up`, but without ports, routes and schedules.
+/// Services whose inputs are in the cluster.
+pub(super) struct StagedServices {
+    /// The specs that `up` would give them, but without ports, routes and schedules.
+    pub(super) specs: Vec<ServiceSpec>,
+    /// The changes of sent folders. They are not printed yet, because only the start of a task makes them.
+    pub(super) file_changes: Vec<Finding>,
+}
+
+/// Checks some services, and writes their inputs.
 pub(super) async fn stage(
     client: &mut Client,
-    mut stack: Stack,
+    stack: Stack,
     options: &DeployOptions,
-) -> Result<Vec<ServiceSpec>, Error> {
-    for service in &mut stack.services {
-        service.reduce_to_run();
-    }
-    stack.drop_unused_payloads();
-
-    if options.image_resolution() != ImageResolution::Never {
-        let pulled = project::PulledServices::load_if_any(client, &stack.name).await?;
-        stack.pulled_always.extend(pulled.names);
-    }
-
+) -> Result<StagedServices, Error> {
     let mut report = Report::default();
     let specs = Box::pin(write_inputs(client, stack, options, &mut report)).await;
 
-    report.findings.retain(is_shown);
-    if specs.is_err() {
-        // No task will start, so no file is replaced.
-        report.findings.retain(|finding| finding.code != FindingCode::FolderChanged.name());
+    let file_changes = print_all_but_file_changes(report);
+    Ok(StagedServices { specs: specs?, file_changes })
+}
+
+/// Fails if [`stage`] would refuse the services. It writes nothing, and prints findings only with a refusal.
+pub(super) async fn rehearse(
+    client: &mut Client,
+    stack: Stack,
+    mut options: DeployOptions,
+) -> Result<(), Error> {
+    options.manner.dry_run = true;
+
+    let mut report = Report::default();
+    let outcome = Box::pin(write_inputs(client, stack, &options, &mut report)).await;
+    if outcome.is_err() {
+        print_all_but_file_changes(report);
     }
-    text::findings::print(&report.findings);
-    specs
+    outcome.map(drop)
+}
+
+/// Returns the findings about changed files.
+fn print_all_but_file_changes(report: Report) -> Vec<Finding> {
+    let shown = report.findings.into_iter().filter(is_shown);
+    let (file_changes, others): (Vec<_>, Vec<_>) =
+        shown.partition(|finding| finding.code == FindingCode::FolderChanged.name());
+
+    text::findings::print(&others);
+    file_changes
 }
 
 fn is_shown(finding: &Finding) -> bool {
@@ -75,6 +94,16 @@ async fn write_inputs(
     options: &DeployOptions,
     report: &mut Report,
 ) -> Result<Vec<ServiceSpec>, Error> {
+    for service in &mut stack.services {
+        service.reduce_to_run();
+    }
+    stack.drop_unused_payloads();
+
+    if options.image_resolution() != ImageResolution::Never {
+        let pulled = project::PulledServices::load_if_any(client, &stack.name).await?;
+        stack.pulled_always.extend(pulled.names);
+    }
+
     let stored = objects::stored_stack(client, &stack.name).await?;
     objects::check_leader_release(&stored)?;
     client.check_reads_values().await?;

@@ -13,7 +13,7 @@ use swarm_client::{
 };
 
 /// Fails if no node has one of the external volumes that the services of a project mount.
-pub(super) async fn check(
+pub(in crate::stack) async fn check(
     client: &Client,
     stack: &Stack,
     findings: &mut Vec<Finding>,

@@ -45,6 +45,7 @@ pub(super) use self::{
     builds::ProjectImages,
     certificates::check_served,
     changed_links::check_links,
+    external_volumes::check as check_external_volumes,
     failures::examine_failures,
     image_volumes::ImageVolumes,
     origin::{file_key, is_last_checkout},

@@ -38,7 +38,7 @@ pub(super) fn role_of(folder: &Path, stored: &GetStackResponse) -> CheckoutRole 
     if last.is_some_and(|last| origin::is_last_checkout(folder, last)) {
         return CheckoutRole::Last;
     }
-    if pipeline::is_ci() || is_release_folder(folder) {
+    if pipeline::is_ci() || is_behind_recorded_path(folder, &stored.folder) {
         return CheckoutRole::Next;
     }
 
@@ -48,13 +48,10 @@ pub(super) fn role_of(folder: &Path, stored: &GetStackResponse) -> CheckoutRole 
     }
 }
 
-/// Whether a folder is laid out as deployment tools do it: below `releases`, or behind a link named `current`.
-fn is_release_folder(folder: &Path) -> bool {
-    let Ok(folder) = folder.canonicalize() else { return false };
-    let leads_here = |link: &Path| link.canonicalize().is_ok_and(|to| folder.starts_with(to));
-
-    let mut around = folder.ancestors().skip(1);
-    around.any(|outer| outer.ends_with("releases") || leads_here(&outer.join("current")))
+/// Whether the path from which the project was deployed now leads to a folder, as after the switch of a link to a new release.
+fn is_behind_recorded_path(folder: &Path, recorded: &str) -> bool {
+    let Ok(target) = Path::new(recorded).canonicalize() else { return false };
+    folder.canonicalize().is_ok_and(|folder| folder == target)
 }
 
 #[cfg(test)]
@@ -64,16 +61,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn release_folder_is_below_releases_or_behind_current() {
+    fn only_the_target_of_the_recorded_path_is_the_next_release() {
         let top = tempfile::tempdir().unwrap();
-        let names = ["releases/7", "v2", "scratch"];
+        let names = ["v2", "releases/scratch"];
         for name in names {
             fs::create_dir_all(top.path().join(name)).unwrap();
         }
-        symlink("v2", top.path().join("current")).unwrap();
+        let link = top.path().join("live");
+        symlink("v2", &link).unwrap();
 
-        let verdicts = names.map(|name| is_release_folder(&top.path().join(name)));
+        let recorded = link.to_str().unwrap();
+        let verdicts = names.map(|name| is_behind_recorded_path(&top.path().join(name), recorded));
 
-        assert_eq!(verdicts, [true, true, false]);
+        assert_eq!(verdicts, [true, false]);
     }
 }

@@ -23,7 +23,7 @@ pub const PROJECT_FOLDER: &str = "./";
 pub enum CheckoutRole {
     /// The last deployment came from here.
     Last,
-    /// It is a CI job or a release folder, from which the next deployment will come.
+    /// The next deployment will come from here: it is a CI job, or the path of the last deployment now leads here.
     Next,
     /// The last deployment came from this other folder, which still exists on the same machine.
     BesideLast(String),

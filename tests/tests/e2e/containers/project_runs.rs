@@ -1,5 +1,7 @@
 //! A one-off run gets the mounts and files that `up` would give its service.
 
+use std::{fs, os::unix::fs::symlink};
+
 use super::project_machine::Machine;
 use crate::{docker_engine::IMAGE, volume_data::assert_has};
 
@@ -18,15 +20,19 @@ fn check_out(machine: &Machine, folder: &str, script: &str) {
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn run_writes_to_the_live_data_from_a_release_folder_but_not_from_a_scratch_clone() {
     let machine = Machine::start();
-    for folder in ["shop", "scratch", "releases/2"] {
+    for folder in ["v1", "v2", "scratch"] {
         check_out(&machine, folder, "printf row >>/data/table");
     }
-    machine.run("-f shop/c.yml up --detach");
+    let link = machine.folder.path().join("live");
+    symlink("v1", &link).expect("a link");
+    machine.run("-f live/c.yml up --detach");
 
     let refusal = machine.try_run("-f scratch/c.yml run --rm -T web sh /data/script");
     assert_has(&refusal.expect_err("it is refused"), "could change the live data");
 
-    machine.run("-f releases/2/c.yml run --rm -T web sh /data/script");
+    fs::remove_file(&link).expect("the link");
+    symlink("v2", &link).expect("a link");
+    machine.run("-f live/c.yml run --rm -T web sh /data/script");
     assert_eq!(machine.shell("web", "cat /data/table"), "row");
 }
 
@@ -39,7 +45,8 @@ fn run_gets_the_edits_of_a_sent_folder() {
     machine.run("-f shop/c.yml up --detach --send-files");
     machine.shell("web", "printf live-rows >/data/table");
 
-    let refusal = machine.try_run("-f releases/2/c.yml run --rm -T web true");
+    let refusal =
+        machine.try_run("-f releases/2/c.yml run --rm -T --accept mount-elsewhere web true");
     assert_has(&refusal.expect_err("it is refused"), "runs with the files of another checkout");
 
     machine.run("-f shop/c.yml stop");

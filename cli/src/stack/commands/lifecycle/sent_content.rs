@@ -61,9 +61,11 @@ pub(super) async fn send(
         ..Default::default()
     };
     let staged = Box::pin(stage(&mut project.client, stack, &options)).await;
+    let staged = staged.map_err(|error| with_restart_remedy(&error))?;
+    text::findings::print(&staged.file_changes);
 
     let mut sent = BTreeMap::new();
-    for spec in staged.map_err(|error| with_restart_remedy(&error))? {
+    for spec in staged.specs {
         let Some(container) = spec.container() else { continue };
         sent.insert(spec.name().to_owned(), content_of(container));
 

@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 use compose::{Condition, Dependencies, Stack, StackService, project_service_name};
 use protocol::{
     container_option::PORT_ADDRESS,
+    finding::Finding,
     remedy,
     swarm::{StackRevision, stack_revision::State},
     wire::{ContainerSpec, ServiceSpec},
@@ -33,13 +34,21 @@ use crate::{
         objects::{self, spec_of},
         options::{BuildPolicy, DeployOptions},
         project::check_run_checkout,
-        staging::stage,
+        staging::{rehearse, stage},
     },
     text,
 };
 
+/// A run whose dependencies and inputs are in the cluster.
+pub(super) struct PreparedRun {
+    /// The spec that `up` would give the service.
+    pub(super) spec: ServiceSpec,
+    /// What the start of the run changes in sent folders.
+    pub(super) file_changes: Vec<Finding>,
+}
+
 /// Prepares a run of the service `key`: deploys what the run needs, and waits for the dependencies of the service.
-/// Returns the spec that `up` would give the service, with those bind mounts that it takes out of `additions`.
+/// The spec gets those bind mounts that this takes out of `additions`.
 pub(super) async fn prepare(
     project: &mut DeployedProject,
     key: &str,
@@ -47,7 +56,7 @@ pub(super) async fn prepare(
     additions: &mut ServiceSpec,
     files: &ProjectFiles,
     connection: &Connection,
-) -> Result<ServiceSpec, Error> {
+) -> Result<PreparedRun, Error> {
     let name = project_service_name(&project.name, key);
     let mut stack = needed_services(key, flags, files)?;
     let wanted = stack.service(&name).expect("it is selected").clone();
@@ -67,24 +76,31 @@ pub(super) async fn prepare(
     }
 
     let prerequisites = prerequisites_of_run(project, stack.clone(), &name).await?;
+    // Only the service of the run is staged, so its spec is the only result.
+    stack.retain(|service| service.key == key);
+    paths.add_to(&mut stack, &name);
+
     if !prerequisites.services.is_empty() || flags.remove_orphans {
+        // A refused run must start no dependency. Its plan can only be made once these exist, if only as stopped services.
+        let exists = |service: &StackService| project.named(service.owner_name()).is_some();
+        if prerequisites.services.iter().all(exists) {
+            let options = deploy_options(flags, files);
+            Box::pin(rehearse(&mut project.client, stack.clone(), options)).await?;
+        }
+
         let deployment =
             DeployOptions { prune: Some(flags.remove_orphans), ..deploy_options(flags, files) };
         deploy_stack(prerequisites, deployment, connection).await?;
         project.refresh().await?;
     }
-
-    // Staging reports the files that the run replaces, so no wait that can fail may follow it.
     await_dependencies(project, &wanted.depends_on).await?;
 
-    // Only the service of the run is staged, so its spec is the only result.
-    stack.retain(|service| service.key == key);
-    paths.add_to(&mut stack, &name);
+    let mut staged = Box::pin(stage(&mut project.client, stack, &staging_options)).await?;
     text::findings::print(&paths.findings);
 
-    let mut spec = Box::pin(stage(&mut project.client, stack, &staging_options)).await?.remove(0);
+    let mut spec = staged.specs.remove(0);
     restore_ports(&wanted.spec, &mut spec)?;
-    Ok(spec)
+    Ok(PreparedRun { spec, file_changes: staged.file_changes })
 }
 
 /// Takes the paths that need the plan out of `additions`. Fails if the run of the service `name`, or one of its

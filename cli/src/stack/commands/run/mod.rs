@@ -105,11 +105,7 @@ pub(super) async fn run(
         text::report_line(format!("Running the scheduled job {key} as it is deployed"));
     } else {
         // The run gets a job of its own, whose spec is that of the service with the flags applied.
-        let mut additions = flags.overrides.additions(files.outline()?.as_ref())?;
-        let options = flags.options(&mut project, &key, &mut additions, &files, connection).await?;
-
-        run.mounts_local_paths = additions.required_node().is_some();
-        run.options = Some(Box::new(options));
+        flags.prepare_job(&mut run, &mut project, &key, &files, connection).await?;
     }
 
     run.service = project.service(&key)?.id.clone();
@@ -144,36 +140,43 @@ impl RunInProject {
             || !self.overrides.is_empty()
     }
 
-    /// Prepares all that the run needs, and returns what the leader must know of it. `additions` are from the flags.
-    /// They lose the paths that the plan places, and are pinned to this node if any other path remains.
-    async fn options(
+    /// Prepares all that a one-off job needs, and completes `run` with what the leader must know of it.
+    async fn prepare_job(
         &self,
+        run: &mut RunFlags,
         project: &mut DeployedProject,
         key: &str,
-        additions: &mut ServiceSpec,
         files: &ProjectFiles,
         connection: &Connection,
-    ) -> Result<RunOptions, Error> {
+    ) -> Result<(), Error> {
+        let mut additions =
+            Box::pin(self.overrides.additions(&project.client, files.outline()?.as_ref())).await?;
+
         let mut spec: Option<ServiceSpec> = None;
         let mut labels = labels_of_run(&project.name, key);
         let sends_paths = !project.client.is_local() && additions.bind_mounts().next().is_some();
         if project.defined_keys.contains(key) || self.preparation.build || sends_paths {
-            spec = Some(
-                from_files::prepare(project, key, &self.preparation, additions, files, connection)
-                    .await?,
-            );
+            let flags = &self.preparation;
+            let prepared =
+                from_files::prepare(project, key, flags, &mut additions, files, connection).await?;
+
+            run.file_changes = prepared.file_changes;
+            spec = Some(prepared.spec);
             labels.extend(spec.as_ref().and_then(ServiceSpec::fresh_start_label_for_run));
         } else if !self.overrides.is_empty() {
             spec = project.service(key)?.spec.clone();
         }
 
-        if additions.bind_mounts().next().is_some() {
+        // The paths that the plan has not taken are those of this node.
+        run.mounts_local_paths = additions.bind_mounts().next().is_some();
+        if run.mounts_local_paths {
             additions.add_pin(&project.client.node_id);
         }
 
         let mut options =
             RunOptions { spec, labels, is_removed: self.rm && self.detach, keeps_aliases: false };
-        self.overrides.apply(additions, &mut options)?;
-        Ok(options)
+        self.overrides.apply(&additions, &mut options)?;
+        run.options = Some(Box::new(options));
+        Ok(())
     }
 }

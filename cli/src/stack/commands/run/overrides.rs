@@ -13,7 +13,9 @@ use protocol::{
     wire::{ContainerSpec, ServiceSpec, port_config::PublishMode},
 };
 use serde_json::{Value, json};
-use swarm_client::Error;
+use swarm_client::{Client, Error};
+
+use crate::stack::project::check_external_volumes;
 
 /// What errors call that file.
 const FILE_NAME: &str = "the flags";
@@ -69,10 +71,15 @@ impl Overrides {
         *self == Self::default()
     }
 
-    /// Returns a spec with only the ports, mounts, variables and capabilities of the flags.
+    /// Returns a spec with only the ports, mounts, variables and capabilities of the flags. Fails if they name an external
+    /// volume that no node has, because the run would create it.
     ///
     /// The flags have the syntax of a compose file, so they are loaded as a file that exists only in memory.
-    pub(super) fn additions(&self, project: Option<&Project<'_>>) -> Result<ServiceSpec, Error> {
+    pub(super) async fn additions(
+        &self,
+        client: &Client,
+        project: Option<&Project<'_>>,
+    ) -> Result<ServiceSpec, Error> {
         let file = self.as_file(project).to_string();
         let reader = |path: &Path| {
             if path.ends_with(FILE_NAME) {
@@ -93,7 +100,12 @@ impl Overrides {
         };
         let name = project.and_then(Project::name).unwrap_or("run");
         let loaded = compose::load_as_compose(&options, Some(name), &reader)?;
-        let mut spec = compose::convert(loaded, name)?.services.remove(0).spec;
+        let mut stack = compose::convert(loaded, name)?;
+
+        // The task of the run names the nodes that do not answer.
+        let mut warnings = Vec::new();
+        Box::pin(check_external_volumes(client, &stack, &mut warnings)).await?;
+        let mut spec = stack.services.remove(0).spec;
 
         // The conversion has named the anonymous volumes, so that all runs would share them.
         let service = spec.name().to_owned();
