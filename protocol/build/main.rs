@@ -163,6 +163,7 @@ fn configure() -> tonic_prost_build::Builder {
         .boxed(".docker.swarmkit.v1.ServiceSpec.compose")
         .boxed(".docker.swarmkit.v1.Task.compose_service")
         .boxed(".docker.swarmkit.v1.Task.kept_volumes")
+        .boxed(".docker.swarmkit.v1.Task.provenance")
         .boxed(".docker.swarmkit.v1.Task.restart_permit")
         .boxed(".docker.swarmkit.v1.TaskStatus.recorded_error_reason")
         .boxed(".docker.swarmkit.v1.TaskStatus.recorded_message_reason")

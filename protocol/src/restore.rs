@@ -20,6 +20,11 @@ pub const RETURN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// must not name other writes.
 pub const INDEX_GAP: u64 = 1_000_000_000;
 
+/// Whether a store at this index descends from a restored or repaired one.
+pub fn is_after_restore(index: u64) -> bool {
+    index >= INDEX_GAP
+}
+
 /// Marks the workers that were up, so that their tasks are not replaced before they find the new manager. Also marks the
 /// volumes, of which these workers may have newer copies, and drops the commands that were meant for the old data.
 pub fn mark_objects(objects: &mut StoreSnapshot) {

@@ -20,8 +20,7 @@ impl UsedPlace {
     /// Returns the places to which a task writes, without a time of use. `declared` describes the image of its container.
     /// A task without a provenance has none.
     pub fn of_task(task: &Task, declared: &DeclaredVolumes) -> Vec<Self> {
-        let provenance = task.restart_permit.as_ref().and_then(|permit| permit.provenance.as_ref());
-        let Some(provenance) = provenance else { return Vec::new() };
+        let Some(provenance) = &task.provenance else { return Vec::new() };
 
         let mounts = task.container().into_iter().flat_map(|container| &container.mounts);
         let mut places = Vec::from_iter(mounts.filter_map(|mount| Self::of_mount(task, mount)));
@@ -31,6 +30,11 @@ impl UsedPlace {
             VolumeOwner::of_task(task).service.clone_into(&mut place.service);
             place.generation = provenance.generation;
             place.origin.clone_from(&provenance.origin);
+
+            // Another service with the same source must not be led to the folder of an arbitrary node.
+            if provenance.is_global {
+                place.key.clear();
+            }
         }
         places
     }

@@ -18,6 +18,7 @@ pub mod lost;
 pub mod node_remedies;
 pub mod permit;
 pub mod project_specs;
+pub mod provenance;
 pub mod pull;
 mod recorded_service;
 pub mod scheduler;

@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use actors_state::store::View;
 use protocol::{
-    objects::{Service, Task, TaskState, unix_nanos},
+    objects::{Service, Task, TaskState},
     release::NodeProgram,
-    swarm::{RestartPermit, TaskProvenance},
+    swarm::RestartPermit,
     wire::{Mount, mount::Type},
 };
 
@@ -47,20 +47,7 @@ pub fn permit(view: &View, task: &Task) -> Option<RestartPermit> {
             .map(|earlier| earlier.id.to_string())
             .unwrap_or_default(),
         project_folders: project_folders(view, service, task),
-        provenance: provenance(view, task, is_only_replica),
     })
-}
-
-/// Returns what a node needs to note the places of a task. The first replica stands for all, and the data of a preview
-/// need not be found again.
-fn provenance(view: &View, task: &Task, is_only_replica: bool) -> Option<TaskProvenance> {
-    if task.slot != 1 && !is_only_replica {
-        return None;
-    }
-
-    let record = view.project_data(&task.facts().project).filter(|data| !data.is_disposable())?;
-    let generation = unix_nanos(task.meta.created_at.as_ref()?);
-    Some(TaskProvenance { generation, origin: record.origin })
 }
 
 /// Returns the writable sources of a task that lie in its project folder, each with its name in `volume use`.

@@ -21,6 +21,9 @@ pub struct StoredProject {
     pub deployed: BTreeSet<String>,
     /// Those of the listed volumes that are bound, or were released.
     pub known_volumes: BTreeSet<String>,
+    /// When the cluster was founded, unless its managers were ever restored or repaired. What such a store has forgotten
+    /// since then was given up on purpose, as with `down -v`.
+    pub intact_since_unix_nanos: Option<i64>,
 }
 
 impl StoredProject {
@@ -119,6 +122,10 @@ impl StoredProject {
 
     /// Whether the deployment that has led to a note may be missing from the record.
     fn may_be_lost(&self, place: &UsedPlace) -> bool {
+        if self.intact_since_unix_nanos.is_some_and(|since| place.generation >= since) {
+            return false;
+        }
+
         let is_later_than_record =
             self.data.complete_until_unix_nanos.is_some_and(|until| place.generation > until);
 
@@ -220,6 +227,14 @@ mod tests {
             stored.data.complete_until_unix_nanos = until;
             assert_eq!(found_locations(&stored, &listed).len(), count, "{until:?}");
         }
+    }
+
+    #[test]
+    fn intact_store_lacks_only_the_places_of_an_earlier_cluster() {
+        let stored = StoredProject { intact_since_unix_nanos: Some(5), ..shop() };
+
+        assert!(found_locations(&stored, &[note(Kind::NodePath, FOLDER, 9)]).is_empty());
+        assert_eq!(found_locations(&stored, &[note(Kind::NodePath, FOLDER, 1)]), [FOLDER]);
     }
 
     #[test]

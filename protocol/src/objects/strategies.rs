@@ -231,6 +231,7 @@ pub(super) fn task() -> impl Strategy<Value = wire::Task> {
             restart_permit: None,
             compose_service: about.3.map(Box::new),
             kept_volumes: None,
+            provenance: None,
             copy_checks: Vec::new(),
         })
 }

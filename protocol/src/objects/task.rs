@@ -315,6 +315,7 @@ impl From<&Task> for wire::Task {
             restart_permit: None,
             compose_service: task.service_facts.as_deref().cloned().map(Box::new),
             kept_volumes: None,
+            provenance: None,
             update_iteration: task.update_iteration,
             first_attempt: task.first_attempt,
             created_index: task.created_index,

@@ -7,7 +7,8 @@ use actors_state::store::View;
 use project_plan::found_data::StoredProject;
 use protocol::{
     finding::{Finding, FindingCode},
-    objects::Node,
+    objects::{Node, unix_nanos},
+    restore::is_after_restore,
     swarm::{FoundData, PrepareRequest},
     wire::node_status::State,
 };
@@ -18,7 +19,7 @@ use super::VolumeCalls;
 /// How long a deployment waits for the answers of all nodes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long it waits before that for the nodes to register with a manager that has just started.
+/// How long it waits before that for the nodes to register with a restored manager that has just started.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -34,7 +35,9 @@ impl VolumeCalls {
             return None;
         }
 
-        self.wait_for_registrations().await;
+        if is_after_restore(self.store.view().index()) {
+            self.wait_for_registrations().await;
+        }
         let view = self.store.view();
         let ready = nodes_in_state(&view, State::Ready).map(|node| node.id.clone()).collect();
 
@@ -51,13 +54,12 @@ impl VolumeCalls {
         stored.known_volumes = names.filter(|name| is_known(&view, name)).cloned().collect();
 
         let mut found = stored.unrecorded_data(&listed, |id| view.node_name(id).to_owned());
-        let awaited = nodes_in_state(&view, State::Unknown)
-            .filter(|node| node.status.is_awaited_after_restore());
-        found.awaited_node_names =
-            awaited.map(|node| view.node_name(node.id.as_str()).to_owned()).collect();
+        found.is_after_restore = is_after_restore(view.index());
+        name_unasked_nodes(&mut found, &view);
 
-        let have_all_answered =
-            errors.is_empty() && nodes_in_state(&view, State::Unknown).next().is_none();
+        let have_all_answered = errors.is_empty()
+            && found.awaited_node_names.is_empty()
+            && found.absent_node_names.is_empty();
         let is_whole_project = request.unselected_services.is_empty() && request.create.is_none();
         found.is_complete = have_all_answered && is_whole_project;
         Some(found)
@@ -73,6 +75,20 @@ impl VolumeCalls {
     }
 }
 
+fn name_unasked_nodes(found: &mut FoundData, view: &View) {
+    let states = [State::Unknown, State::Down, State::Disconnected];
+
+    for node in states.into_iter().flat_map(|state| nodes_in_state(view, state)) {
+        let name = view.node_name(node.id.as_str()).to_owned();
+
+        if node.status.state() == State::Unknown && node.status.is_awaited_after_restore() {
+            found.awaited_node_names.push(name);
+        } else {
+            found.absent_node_names.push(name);
+        }
+    }
+}
+
 /// Returns the nodes in a state that can answer. A Docker engine that has joined without `swarmd` cannot.
 fn nodes_in_state(view: &View, state: State) -> impl Iterator<Item = &Node> {
     let nodes = view.nodes().map(|node| &**node);
@@ -84,7 +100,11 @@ fn stored_project(view: &View, request: &PrepareRequest) -> StoredProject {
     let names = services.filter_map(|service| Some(service.spec.as_ref()?.name()));
     let deployed = names.filter(|name| view.service_named(name).is_some());
 
+    let founded_at = view.clusters().find_map(|cluster| cluster.meta.created_at);
+    let intact_since = founded_at.filter(|_| !is_after_restore(view.index()));
+
     StoredProject {
+        intact_since_unix_nanos: intact_since.as_ref().map(unix_nanos),
         name: request.project.clone(),
         data: view.project_data(&request.project).unwrap_or_default(),
         deployed: deployed.map(str::to_owned).collect(),

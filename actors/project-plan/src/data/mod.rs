@@ -190,7 +190,11 @@ pub fn left_by_update(
 fn with_deployed(running: &Running, cluster: &DataSnapshot) -> ProjectData {
     let mut record = cluster.record.clone();
     record.uses.retain(|one| has_data(one, cluster));
-    record.left_uses.retain(|one| has_data(one, cluster));
+
+    // A volume that was found and left has no binding. It must stay listed while deployments go on asking the nodes.
+    if record.complete_until_unix_nanos.is_none() {
+        record.left_uses.retain(|one| has_data(one, cluster));
+    }
     record.own_volumes.retain(|volume| cluster.bound_volumes.contains_key(volume));
     reserved_ids::reserve_ids_of_uses(&mut record, running);
 

@@ -10,6 +10,7 @@ use actors_manager::{
     stacks::logic::{rights::author, submit::stored_places},
 };
 use actors_state::{api::Caller, store::View};
+use futures_util::future::join;
 use protocol::{
     finding::{Finding, FindingCode},
     swarm::{
@@ -104,10 +105,12 @@ async fn ask_nodes(
     for (path, state) in calls.find_folder_states(&request.project, folders).await {
         answers.folder_states.insert(path, state.into());
     }
-    answers.found = Box::pin(calls.find_unrecorded_data(request, warnings)).await;
 
+    // Both searches ask every node, so a node that hangs delays the deployment only once.
     let specs = Vec::from_iter(request.services.iter().filter_map(|service| service.spec.as_ref()));
-    answers.volume_copies = Box::pin(calls.find_copies(&specs)).await;
+    let finding_data = Box::pin(calls.find_unrecorded_data(request, warnings));
+    let finding_copies = Box::pin(calls.find_copies(&specs));
+    (answers.found, answers.volume_copies) = join(finding_data, finding_copies).await;
 
     for (volume, place) in calls.find_unused_folder_volumes(&request.project).await {
         let content = match place {

@@ -10,13 +10,14 @@ use actors_placement::{
     bindings::{copies, hook_volumes, image_volumes},
     lasting,
     permit::permit,
+    provenance::provenance,
 };
 use actors_state::store::View;
 use protocol::{
     id::{NodeId, TaskId, VolumeId},
     objects::{Task, TaskState},
     reason::StatusReason,
-    swarm::{ComposeService, KeptVolumes, RestartPermit},
+    swarm::{ComposeService, KeptVolumes, RestartPermit, TaskProvenance},
     wire::{
         self, assignment::Item, assignment_change::AssignmentAction, assignments_message::Type,
     },
@@ -192,6 +193,7 @@ struct TaskAdditions {
     permit: Option<RestartPermit>,
     compose_settings: Option<Box<ComposeService>>,
     kept_volumes: Option<KeptVolumes>,
+    provenance: Option<Box<TaskProvenance>>,
 }
 
 impl TaskAdditions {
@@ -205,6 +207,7 @@ impl TaskAdditions {
 
         if task.status.state <= TaskState::RUNNING {
             additions.permit = permit(view, task);
+            additions.provenance = provenance(view, task).map(Box::new);
             additions.compose_settings = service.spec.compose_settings();
         }
         if let Some(settings) = &mut additions.compose_settings {
@@ -278,12 +281,13 @@ fn has_same_spec(one: &Task, other: &Task) -> bool {
 
 /// Returns the assignment of a task. The checks of its local volumes are not stored with it, so they outdate no task.
 fn update(view: &View, task: &Task, additions: Option<&TaskAdditions>) -> wire::AssignmentChange {
-    let TaskAdditions { permit, compose_settings, kept_volumes } =
+    let TaskAdditions { permit, compose_settings, kept_volumes, provenance } =
         additions.cloned().unwrap_or_default();
     let mut assigned = wire::Task {
         copy_checks: copies::checks(view, task),
         restart_permit: permit.map(Box::new),
         kept_volumes: kept_volumes.map(Box::new),
+        provenance,
         ..task.into()
     };
     if let Some(settings) = compose_settings {

@@ -12,8 +12,8 @@ use prost_types::Timestamp;
 use protocol::{
     objects::{Service, Task, TaskState},
     swarm::{
-        ContainerExit, ContainerRestarts, DeclaredVolumes, FolderState, RestartPermit,
-        TaskProvenance, UsedPlace, container_exit::Cause, container_restarts::Phase,
+        ContainerExit, ContainerRestarts, DeclaredVolumes, FolderState, TaskProvenance, UsedPlace,
+        container_exit::Cause, container_restarts::Phase,
     },
     wire::{self, ContainerStatus, ServiceSpec, secret_reference::Target},
 };
@@ -243,15 +243,14 @@ impl World {
 
     fn note_places(&mut self, service: &StoredService, node_id: &str) {
         self.time += 1;
-        let provenance = TaskProvenance { generation: self.time, origin: None };
-        let permit = RestartPermit { provenance: Some(provenance), ..Default::default() };
+        let provenance = TaskProvenance { generation: self.time, ..Default::default() };
         let task = wire::Task {
             service_id: service.id.clone(),
             slot: 1,
             spec: service.spec.task.clone(),
             service_annotations: service.spec.annotations.clone(),
             compose_service: service.spec.compose.clone(),
-            restart_permit: Some(Box::new(permit)),
+            provenance: Some(Box::new(provenance)),
             ..Default::default()
         };
 

@@ -1,7 +1,13 @@
 //! Judges a deployment by the data that the nodes have and the record lacks (see [`crate::found_data`]). A path takes that
 //! data if there is one candidate from the same origin. Otherwise the deployment stops, and names the candidates.
 
-use std::{collections::BTreeSet, path::Path};
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use protocol::{
     finding::{Finding, FindingCode},
@@ -28,6 +34,8 @@ pub(super) struct FoundUses<'f> {
     candidates: Vec<UsedPlace>,
     /// The services that will be created, and have no ID yet after which the volumes of their image are named.
     services_without_id: Vec<&'f str>,
+    /// The earlier IDs of new services whose image volumes are not bound, as with several replicas or on each node.
+    unbound_ids: BTreeMap<String, String>,
 }
 
 impl<'f> FoundUses<'f> {
@@ -38,7 +46,12 @@ impl<'f> FoundUses<'f> {
         record: &ProjectData,
         running: &Running,
     ) -> Self {
-        let mut uses = Self { facts, candidates: Vec::new(), services_without_id: Vec::new() };
+        let mut uses = Self {
+            facts,
+            candidates: Vec::new(),
+            services_without_id: Vec::new(),
+            unbound_ids: BTreeMap::new(),
+        };
         let Some(found) = facts.found.as_ref().filter(|_| !record.is_disposable()) else {
             return uses;
         };
@@ -56,6 +69,8 @@ impl<'f> FoundUses<'f> {
                 if own.iter().all(|place| place.kind() != Kind::ImageVolume) {
                     own.extend(image_volumes_by_name(spec, facts, found));
                 }
+            } else if !has_id && let Some(id) = noted_id(name, facts, found) {
+                uses.unbound_ids.insert(name.to_owned(), id.to_owned());
             }
             uses.candidates.extend(own);
         }
@@ -64,6 +79,8 @@ impl<'f> FoundUses<'f> {
 
     /// Lets each new service return to the volumes of its image as after `down`, unless they are those of several IDs.
     pub(super) fn record_image_volumes(&self, record: &mut ProjectData) {
+        record.reserved_service_ids.extend(self.unbound_ids.clone());
+
         for service in self.services_without_id.iter().copied() {
             let is_own =
                 |place: &&UsedPlace| place.service == service && place.kind() == Kind::ImageVolume;
@@ -108,14 +125,17 @@ impl<'f> FoundUses<'f> {
             }
             plan.findings.extend(self.data_of_other_origin(service.name, &taken));
 
-            let has_new_place = self.has_new_place(service.name, before, &plan.record);
-            if has_new_place && !found.awaited_node_names.is_empty() {
-                plan.findings.push(self.awaited_nodes(service.name, found));
+            if self.has_new_place(service.name, before, &plan.record) {
+                plan.findings.extend(self.awaited_nodes(service.name, found));
+                plan.findings.extend(absent_nodes(service.name, found));
             }
         }
 
         if found.is_complete {
             plan.record.complete_until_unix_nanos = None;
+        } else if found.is_after_restore && before.origin.is_none() {
+            // The project may only seem new, so later deployments ask again until every node has answered.
+            plan.record.complete_until_unix_nanos.get_or_insert(0);
         }
     }
 
@@ -150,10 +170,8 @@ impl<'f> FoundUses<'f> {
 
     /// Stops a deployment that would take the data of what may be another project of the same name.
     fn data_of_other_origin(&self, service: &str, taken: &[&UsedPlace]) -> Option<Finding> {
-        let present = self.facts.origin.as_ref().filter(|_| !self.facts.is_named_by_caller)?;
-
         let mut foreign = taken.to_vec();
-        foreign.retain(|place| place.origin.as_ref().is_some_and(|last| !is_same(last, present)));
+        foreign.retain(|place| is_of_other_origin(place, self.facts));
         let folder = &foreign.first()?.origin.as_ref()?.folder;
 
         let statement = format!(
@@ -166,23 +184,66 @@ impl<'f> FoundUses<'f> {
         Some(finding.with_remedy(remedy).as_harm())
     }
 
-    fn awaited_nodes(&self, service: &str, found: &FoundData) -> Finding {
-        let names = &found.awaited_node_names;
+    fn awaited_nodes(&self, service: &str, found: &FoundData) -> Option<Finding> {
+        if found.awaited_node_names.is_empty() {
+            return None;
+        }
+
         let statement = format!(
             "its data may be on a node that has not returned since the managers were restored or \
              repaired: {}",
-            names[..names.len().min(NAMED_MAX)].join(", ")
+            first_names(&found.awaited_node_names)
         );
         let remedy = "connect these nodes to this manager, and remove those that are lost";
 
         let finding =
             FindingCode::DataLeftBehind.of_service(service, statement).with_remedy(remedy);
-        if self.may_leave_data(service) { finding } else { finding.as_harm() }
+        Some(if self.may_leave_data(service) { finding } else { finding.as_harm() })
     }
 
     fn may_leave_data(&self, service: &str) -> bool {
         self.facts.leaving_services.iter().any(|leaving| leaving == service)
     }
+}
+
+/// Warns that a new place may hide data on a node that is down. A refusal would stop all new services for as long.
+fn absent_nodes(service: &str, found: &FoundData) -> Option<Finding> {
+    if !found.is_after_restore || found.absent_node_names.is_empty() {
+        return None;
+    }
+
+    let statement = format!(
+        "it gets new volumes or folders, and these nodes were not asked for data from before the \
+         managers were restored or repaired: {}",
+        first_names(&found.absent_node_names)
+    );
+    let remedy = "run `up` again when they have returned, and remove those that are lost";
+    Some(FindingCode::CheckIncomplete.of_service(service, statement).with_remedy(remedy))
+}
+
+fn first_names(names: &[String]) -> String {
+    names[..names.len().min(NAMED_MAX)].join(", ")
+}
+
+/// Returns the ID after which the image volumes of a service were last named.
+fn noted_id<'f>(service: &str, facts: &DataFacts, found: &'f FoundData) -> Option<&'f str> {
+    let own = found.places.iter().filter(|place| {
+        place.service == service
+            && place.kind() == Kind::ImageVolume
+            && !is_of_other_origin(place, facts)
+    });
+    let last = own.max_by_key(|place| place.generation)?;
+
+    VolumeOwner::of_volume(&last.location)
+        .map(|owner| owner.service_id)
+        .filter(|id| is_service_id(id))
+}
+
+/// Whether a place was deployed from elsewhere, and the user has not confirmed that this is the same project.
+fn is_of_other_origin(place: &UsedPlace, facts: &DataFacts) -> bool {
+    let (Some(last), Some(present)) = (&place.origin, &facts.origin) else { return false };
+
+    !facts.is_named_by_caller && !is_same(last, present)
 }
 
 /// Whether a noted place is one of this service, at a path where it still keeps data.
@@ -286,109 +347,4 @@ fn describe(places: &[&UsedPlace]) -> String {
     let phrases = named.map(|place| format!("{} in {}", place.target, place.describe()));
 
     Vec::from_iter(phrases).join(", ")
-}
-
-#[cfg(test)]
-mod tests {
-    use protocol::{
-        anonymous_volume::name_in_files,
-        compose_project::keep_image_volumes,
-        swarm::ImagePaths,
-        wire::{ContainerSpec, ReplicatedService, service_spec::Mode, task_spec::Runtime},
-    };
-
-    use super::*;
-    use crate::data::plan_data;
-
-    const SERVICE: &str = "shop_db";
-
-    fn database() -> ServiceSpec {
-        let mode = Some(Mode::Replicated(ReplicatedService { replicas: 1 }));
-        let mut spec = ServiceSpec { mode, ..Default::default() };
-        spec.annotations.get_or_insert_default().name = SERVICE.into();
-        spec.task.get_or_insert_default().runtime =
-            Some(Runtime::Container(ContainerSpec::default()));
-
-        keep_image_volumes(&mut spec);
-        spec
-    }
-
-    fn id(letter: &str) -> String {
-        letter.repeat(ID_CHARS)
-    }
-
-    fn volume(letter: &str) -> FoundVolume {
-        let name = VolumeOwner::new(SERVICE, 1, &id(letter)).volume_at("/data");
-        FoundVolume { name, ..Default::default() }
-    }
-
-    fn facts_with(found: FoundData) -> DataFacts {
-        let image = ImagePaths { paths: vec!["/data".into()] };
-        let images = [(SERVICE.to_owned(), image)].into();
-        DataFacts { images, found: Some(found), ..Default::default() }
-    }
-
-    fn plan(facts: &DataFacts) -> DataPlan {
-        plan_data(&[&database()], &[], facts, &Running::new(), &Default::default())
-    }
-
-    fn is_refused(facts: &DataFacts) -> bool {
-        plan(facts).findings.iter().any(|finding| finding.is_harm)
-    }
-
-    #[test]
-    fn new_service_returns_to_the_only_found_volume_of_its_image() {
-        let facts = facts_with(FoundData { volumes: vec![volume("a")], ..Default::default() });
-
-        assert!(!is_refused(&facts));
-        assert_eq!(plan(&facts).record.next_service_id(SERVICE), Some(&*id("a")));
-    }
-
-    #[test]
-    fn several_candidates_stop_the_deployment_unless_the_data_is_left() {
-        let volumes = vec![volume("a"), volume("b")];
-        let mut facts = facts_with(FoundData { volumes, ..Default::default() });
-        assert!(is_refused(&facts));
-
-        facts.leaving_services.push(SERVICE.into());
-
-        assert!(!is_refused(&facts));
-    }
-
-    #[test]
-    fn anonymous_volume_is_missed_although_only_the_image_declares_its_path() {
-        let name = name_in_files("shop", "db", "/data");
-        let mut spec = database();
-        spec.edit_facts(|facts| facts.project = "shop".into());
-        let copy = FoundVolume { name, ..Default::default() };
-        let places = vec![place_in(&copy, Kind::Volume, &spec, "/data")];
-        let facts = facts_with(FoundData { places, ..Default::default() });
-
-        let plan = plan_data(&[&spec], &[], &facts, &Running::new(), &Default::default());
-
-        assert!(plan.findings.iter().any(|finding| finding.is_harm));
-    }
-
-    #[test]
-    fn data_from_another_folder_needs_a_confirmed_name() {
-        let from = |folder: &str| ProjectOrigin { folder: folder.into(), ..Default::default() };
-        let mut place = place_in(&volume("a"), Kind::ImageVolume, &database(), "/data");
-        place.origin = Some(from("/srv/shop"));
-        let mut facts = facts_with(FoundData { places: vec![place], ..Default::default() });
-
-        for (folder, is_named, expected) in
-            [("/srv/shop", false, false), ("/tmp/shop", false, true), ("/tmp/shop", true, false)]
-        {
-            facts.origin = Some(from(folder));
-            facts.is_named_by_caller = is_named;
-            assert_eq!(is_refused(&facts), expected, "{folder}");
-        }
-    }
-
-    #[test]
-    fn new_place_waits_for_the_nodes_of_a_restored_cluster() {
-        let awaited_node_names = vec!["w1".to_owned()];
-
-        assert!(is_refused(&facts_with(FoundData { awaited_node_names, ..Default::default() })));
-    }
 }

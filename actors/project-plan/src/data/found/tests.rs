@@ -1,0 +1,134 @@
+//! Tests of what a deployment does with the data that the nodes have found.
+
+use protocol::{
+    anonymous_volume::name_in_files,
+    compose_project::keep_image_volumes,
+    swarm::ImagePaths,
+    wire::{ContainerSpec, ReplicatedService, service_spec::Mode, task_spec::Runtime},
+};
+
+use super::*;
+use crate::data::plan_data;
+
+const SERVICE: &str = "shop_db";
+
+fn database() -> ServiceSpec {
+    let mode = Some(Mode::Replicated(ReplicatedService { replicas: 1 }));
+    let mut spec = ServiceSpec { mode, ..Default::default() };
+    spec.annotations.get_or_insert_default().name = SERVICE.into();
+    spec.task.get_or_insert_default().runtime = Some(Runtime::Container(ContainerSpec::default()));
+
+    keep_image_volumes(&mut spec);
+    spec
+}
+
+fn id(letter: &str) -> String {
+    letter.repeat(ID_CHARS)
+}
+
+fn volume(letter: &str) -> FoundVolume {
+    let name = VolumeOwner::new(SERVICE, 1, &id(letter)).volume_at("/data");
+    FoundVolume { name, ..Default::default() }
+}
+
+fn facts_with(found: FoundData) -> DataFacts {
+    let image = ImagePaths { paths: vec!["/data".into()] };
+    let images = [(SERVICE.to_owned(), image)].into();
+    DataFacts { images, found: Some(found), ..Default::default() }
+}
+
+fn plan(facts: &DataFacts) -> DataPlan {
+    plan_data(&[&database()], &[], facts, &Running::new(), &Default::default())
+}
+
+fn is_refused(facts: &DataFacts) -> bool {
+    plan(facts).findings.iter().any(|finding| finding.is_harm)
+}
+
+#[test]
+fn new_service_returns_to_the_only_found_volume_of_its_image() {
+    let facts = facts_with(FoundData { volumes: vec![volume("a")], ..Default::default() });
+
+    assert!(!is_refused(&facts));
+    assert_eq!(plan(&facts).record.next_service_id(SERVICE), Some(&*id("a")));
+}
+
+#[test]
+fn several_candidates_stop_the_deployment_unless_the_data_is_left() {
+    let volumes = vec![volume("a"), volume("b")];
+    let mut facts = facts_with(FoundData { volumes, ..Default::default() });
+    assert!(is_refused(&facts));
+
+    facts.leaving_services.push(SERVICE.into());
+
+    assert!(!is_refused(&facts));
+}
+
+#[test]
+fn anonymous_volume_is_missed_although_only_the_image_declares_its_path() {
+    let name = name_in_files("shop", "db", "/data");
+    let mut spec = database();
+    spec.edit_facts(|facts| facts.project = "shop".into());
+    let copy = FoundVolume { name, ..Default::default() };
+    let places = vec![place_in(&copy, Kind::Volume, &spec, "/data")];
+    let facts = facts_with(FoundData { places, ..Default::default() });
+
+    let plan = plan_data(&[&spec], &[], &facts, &Running::new(), &Default::default());
+
+    assert!(plan.findings.iter().any(|finding| finding.is_harm));
+}
+
+#[test]
+fn data_from_another_folder_needs_a_confirmed_name() {
+    let from = |folder: &str| ProjectOrigin { folder: folder.into(), ..Default::default() };
+    let mut place = place_in(&volume("a"), Kind::ImageVolume, &database(), "/data");
+    place.origin = Some(from("/srv/shop"));
+    let mut facts = facts_with(FoundData { places: vec![place], ..Default::default() });
+
+    for (folder, is_named, expected) in
+        [("/srv/shop", false, false), ("/tmp/shop", false, true), ("/tmp/shop", true, false)]
+    {
+        facts.origin = Some(from(folder));
+        facts.is_named_by_caller = is_named;
+        assert_eq!(is_refused(&facts), expected, "{folder}");
+    }
+}
+
+#[test]
+fn new_place_waits_for_the_nodes_of_a_restored_cluster() {
+    let awaited_node_names = vec!["w1".to_owned()];
+
+    assert!(is_refused(&facts_with(FoundData { awaited_node_names, ..Default::default() })));
+}
+
+#[test]
+fn absent_node_of_a_restored_cluster_costs_a_warning_and_is_asked_later() {
+    let absent_node_names = vec!["w1".to_owned()];
+    let found = FoundData { absent_node_names, is_after_restore: true, ..Default::default() };
+    let facts = facts_with(found);
+
+    assert!(!is_refused(&facts));
+    assert_eq!(plan(&facts).findings.len(), 1);
+    assert_eq!(plan(&facts).record.complete_until_unix_nanos, Some(0));
+}
+
+#[test]
+fn absent_node_of_an_intact_cluster_is_ignored() {
+    let absent_node_names = vec!["w1".to_owned()];
+    let facts = facts_with(FoundData { absent_node_names, ..Default::default() });
+
+    assert!(plan(&facts).findings.is_empty());
+    assert_eq!(plan(&facts).record.complete_until_unix_nanos, None);
+}
+
+#[test]
+fn replicas_return_to_the_noted_volumes_of_their_image() {
+    let mode = Some(Mode::Replicated(ReplicatedService { replicas: 3 }));
+    let spec = ServiceSpec { mode, ..database() };
+    let places = vec![place_in(&volume("a"), Kind::ImageVolume, &spec, "/data")];
+    let facts = facts_with(FoundData { places, ..Default::default() });
+
+    let plan = plan_data(&[&spec], &[], &facts, &Running::new(), &Default::default());
+
+    assert_eq!(plan.record.next_service_id(SERVICE), Some(&*id("a")));
+}
