@@ -150,6 +150,12 @@ impl ContainerSpec {
         }
     }
 
+    /// Removes the instruction that gives a volume its first content, and keeps those of other volumes.
+    pub fn remove_volume_fill(&mut self, volume: &str) {
+        let start = format!("{FILL_VOLUME}={volume}=");
+        self.options.retain(|item| !item.starts_with(&start));
+    }
+
     /// Returns the images of the cluster that the container runs, mounts or fills its volumes from.
     pub fn cluster_images(&self) -> impl Iterator<Item = &str> {
         let of_volumes = self.instructions().volume_fills().map(|fill| fill.image);

@@ -171,7 +171,9 @@ fn complete_places(spec: &mut ServiceSpec, record: &ProjectRecord) {
 }
 
 fn mount_volume(place: &VolumePlace<'_>, bind: Mount, spec: &mut ServiceSpec) {
-    place.mount(bind, spec).expect("only a stack with a valid name has a record");
+    // Only a name that no stack can have makes this fail, and the spec has its mount even then. No stored record may
+    // make a leader panic.
+    place.mount(bind, spec).ok();
 }
 
 fn mounts_mut(spec: &mut ServiceSpec) -> impl Iterator<Item = &mut Mount> {

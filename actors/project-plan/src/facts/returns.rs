@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use protocol::{
-    container_option::{FILL_VOLUME, Instruction},
     injected_bug,
     project_path::{FILE_NAME, volume_of},
     swarm::{MountPlace, ProjectPath, ProjectRecord, data_use::Kind},
@@ -81,13 +80,7 @@ fn mount_path(container: &mut ContainerSpec, volume: &str, path: &str) {
         mount.source = path_of_part(path, Path::new(&options.subpath));
         mount.set_type(Type::Bind);
     }
-
-    let before = container.clone();
-    container.remove_option(FILL_VOLUME);
-    for fill in before.instructions().volume_fills().filter(|fill| fill.volume != volume) {
-        let instruction = Instruction::FillVolume { volume: fill.volume, image: fill.image };
-        container.add_instruction(instruction).expect("the container has had this instruction");
-    }
+    container.remove_volume_fill(volume);
 }
 
 /// Returns where a part of a volume is once that volume is at `path`. The only part of a single file is that file.

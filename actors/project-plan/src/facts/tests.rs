@@ -229,3 +229,14 @@ fn spec_follows_the_node_of_its_place() {
 
     assert_eq!(compiled(database(), &record).constraints(), ["node.id==b"]);
 }
+
+#[test]
+fn compile_mounts_the_volume_whatever_the_name_of_the_project() {
+    let mut record = record_after_move();
+    record.data = None;
+    let mut spec = database();
+
+    compile(&mut spec, "", &record);
+
+    assert_eq!(sources(&spec)[0], volume_of("", "./pg"));
+}
