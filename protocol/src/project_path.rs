@@ -58,6 +58,11 @@ impl FolderOriginal {
         self.path.as_ref().map_or("", |path| path.path.trim_end_matches('/'))
     }
 
+    /// Returns the ID of the node that has the original.
+    pub fn node_id(&self) -> &str {
+        self.path.as_ref().map_or("", |path| path.node_id.as_str())
+    }
+
     /// Returns the name that the original gets once its data has moved away.
     pub fn path_to_keep(&self) -> String {
         format!("{}.moved-{:.8}", self.old_path(), self.suffix)

@@ -31,6 +31,8 @@ pub struct DeployedProject {
     pub other_services: Vec<Service>,
     /// The secrets, configs and networks of the project.
     pub objects: Vec<NamedObject>,
+    /// The folders and files of the project that moves have turned into volumes.
+    pub former_folders: Vec<FormerFolder>,
     /// The volumes of all nodes, if the command deletes volumes.
     pub volumes: ListLocalVolumesResponse,
     /// Whether the user may delete any volume, and not only those of a disposable project.
@@ -46,6 +48,19 @@ pub struct DeployedProject {
     pub moved_paths: Vec<ProjectPath>,
     /// The IDs of the nodes to which the leader has bound each volume, also while no task uses it.
     pub bound_nodes: BTreeMap<String, BTreeSet<String>>,
+}
+
+/// A folder or file of a project on one node, whose data a move has taken into a volume.
+#[derive(Clone, Debug, Default)]
+pub struct FormerFolder {
+    /// As in the compose file, such as `./pg`.
+    pub key: String,
+    pub volume: String,
+    pub node_name: String,
+    /// Whether the volume is on that node again, without having taken the path.
+    pub is_back: bool,
+    /// Whether the files from before the move have left the path.
+    pub is_renamed: bool,
 }
 
 /// A secret, a config or a network.

@@ -22,7 +22,7 @@ pub mod revision;
 mod tests;
 
 pub use self::{
-    deployed::{DeployedProject, NamedObject},
+    deployed::{DeployedProject, FormerFolder, NamedObject},
     edit::edited_spec,
     execute::{Cluster, Fault, execute, finished_stages},
     plan::{check_confirmed, needs_volumes, plan},

@@ -30,7 +30,12 @@ mod transfers;
 
 pub use self::stack_chores::ChoreRunner;
 pub use self::{
-    binder::VolumeBinder, calls::VolumeCalls, folder_surveyor::FolderSurveyor,
-    logic::backup::paths::lacks_data, mover::VolumeMover, original_keeper::OriginalKeeper,
+    binder::VolumeBinder,
+    calls::VolumeCalls,
+    folder_surveyor::FolderSurveyor,
+    logic::backup::paths::lacks_data,
+    logic::originals::{former_folders, keep_listed_originals},
+    mover::VolumeMover,
+    original_keeper::OriginalKeeper,
     surveyor::VolumeSurveyor,
 };

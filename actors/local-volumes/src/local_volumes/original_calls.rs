@@ -90,7 +90,7 @@ impl VolumeCalls {
     /// Whether a node may have the original of a volume, and has no copy that a choice could switch to.
     async fn may_mean_original(&self, volume: &str, node: &str) -> bool {
         let view = self.store.view();
-        let original = originals::stored(&view, volume, node);
+        let original = originals::find(&view, volume, node);
 
         // A cluster that has lost a project knows neither its volumes nor their originals.
         let is_unknown = of_volume(&view, volume).next().is_none();

@@ -4,6 +4,7 @@
 //! stage begins.
 
 mod context;
+mod former_folders;
 mod order;
 mod remove;
 mod runs;

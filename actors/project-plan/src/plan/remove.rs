@@ -16,7 +16,7 @@ use rollout::{
 
 use super::{
     context::{PlanContext, service_step},
-    runs, stop, volumes,
+    former_folders, runs, stop, volumes,
 };
 use crate::deployed::{DeployedProject, NamedObject, spec_of};
 
@@ -27,6 +27,8 @@ pub(super) fn plan(
 ) -> Result<Vec<CommandStage>, String> {
     let project = context.project;
     let services = removed_services(context, verb.scope());
+    former_folders::check(context, verb, &services)?;
+
     let removed_runs =
         if verb.ends_runs { runs::of_services(project, &services) } else { Vec::new() };
 

@@ -5,11 +5,11 @@ use protocol::{
         JobRuns, RemoveVerb, StopManner, command_request::Verb, command_step::RemovedKind,
         remove_verb::Scope,
     },
-    wire::Service,
+    wire::{Mount, Service},
 };
 
 use super::{messages, outline, request, service, shop, spec_mut};
-use crate::{NamedObject, plan};
+use crate::{DeployedProject, FormerFolder, NamedObject, plan};
 
 pub(super) fn removal(scope: Scope) -> RemoveVerb {
     RemoveVerb { scope: scope.into(), ..Default::default() }
@@ -77,4 +77,41 @@ fn rm_leaves_running_services_and_those_with_an_active_run() {
 
     assert_eq!(outline(&command), ["remove service api"]);
     assert_eq!(messages(&command), ["Keeping the service of the active run web-run-1"]);
+}
+
+/// Returns a project whose `db` mounts the volume that `./pg` has become.
+fn shop_after_move(is_back: bool) -> DeployedProject {
+    let mut project = shop();
+    let mount = Mount { source: "shop_pg".into(), ..Default::default() };
+    spec_mut(&mut project, "db").container_mut().unwrap().mounts.push(mount);
+
+    project.former_folders.push(FormerFolder {
+        key: "./pg".into(),
+        volume: "shop_pg".into(),
+        is_back,
+        ..Default::default()
+    });
+    project
+}
+
+#[test]
+fn down_stops_if_a_folder_has_come_back_as_a_volume() {
+    let project = shop_after_move(true);
+    let down = removal(Scope::WholeProject);
+    let accepting = RemoveVerb { accepted: vec!["mount-elsewhere".into()], ..down.clone() };
+
+    let refusal = plan(&request(Verb::Remove(down), &[]), &project).unwrap_err();
+
+    assert!(refusal.contains("swarmctl volume export shop_pg"), "{refusal}");
+    plan(&request(Verb::Remove(accepting), &[]), &project).unwrap();
+    plan(&request(Verb::Remove(removal(Scope::NamedServices)), &["web"]), &project).unwrap();
+}
+
+#[test]
+fn down_warns_of_an_original_whose_data_is_on_another_node() {
+    let down = request(Verb::Remove(removal(Scope::WholeProject)), &[]);
+
+    let command = plan(&down, &shop_after_move(false)).unwrap();
+
+    assert_eq!(command.findings[0].subject, "./pg");
 }

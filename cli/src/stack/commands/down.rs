@@ -8,6 +8,7 @@ use std::{
 use clap::{Args, ValueEnum};
 use compose::{Dependencies, Stack};
 use protocol::{
+    finding::FindingCode,
     swarm::{
         CommandRequest, Project, RemoveVerb, VolumeCopy, command_request::Verb, remove_verb::Scope,
     },
@@ -55,6 +56,10 @@ pub(crate) struct DownProject {
     /// Also remove images from the Docker engine of this machine
     #[arg(long, value_enum)]
     rmi: Option<RemovedImages>,
+    /// Go on although Compose would then lack the newest data of a folder that has moved
+    #[arg(long, value_name = "CODE", value_parser = [FindingCode::MountElsewhere.name()])]
+    #[arg(hide_possible_values = true)]
+    accept: Vec<String>,
     #[command(flatten)]
     timeout: StopTimeout,
 }
@@ -170,7 +175,12 @@ pub(super) async fn run(
     let images =
         flags.rmi.map(|kind| image_names(kind, &files, &flags.services.keys)).transpose()?;
 
-    let verb = RemoveVerb { scope: scope.into(), ends_runs: with_orphans, ..Default::default() };
+    let verb = RemoveVerb {
+        scope: scope.into(),
+        ends_runs: with_orphans,
+        accepted: flags.accept,
+        ..Default::default()
+    };
     let mut request = request::for_services(&project, &files, &removed, Verb::Remove(verb.clone()));
     request.manner = Some(flags.timeout.manner());
 

@@ -39,3 +39,24 @@ fn folder_that_has_moved_away_and_back_has_the_newest_data_at_its_path() {
     // Compose would mount this file.
     assert_eq!(fs::read_to_string(&table).expect("the data"), "rows+away+back");
 }
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn down_stops_after_the_project_folder_has_moved_away_and_back() {
+    let engine = Engine::isolated();
+    let target = Engine::isolated();
+    let mut swarm = Swarm::on(vec![beside(&engine, "m1")]);
+    let _worker = swarm.worker(beside(&target, "w1"));
+    let folder = tempfile::tempdir().expect("a folder");
+    let machine = Machine { manager: swarm.managers.remove(0), engine, folder };
+    let volume = volume_of("shop", "./");
+
+    machine.write_services("app: {<<: *quick, network_mode: none, volumes: ['.:/app']}");
+    machine.run("up");
+    machine.run(&format!("volume move {volume} --to w1"));
+    machine.run(&format!("volume move {volume} --to m1"));
+
+    let refusal = machine.try_run("down").expect_err("it is refused");
+    assert_has(&refusal, &format!("swarmctl volume export {volume}"));
+    machine.run("down --accept mount-elsewhere");
+}

@@ -2,16 +2,19 @@
 //!
 //! The commit of a move only stores the step that is due. The node takes it afterwards, however long it is away.
 
-use actors_placement::bindings::{key, of_volume};
+use std::collections::BTreeMap;
+
+use actors_placement::bindings::{copies, key, of_volume};
 use actors_state::store::{Error, Transaction, View};
+use project_plan::FormerFolder;
 use protocol::{
     release::{NodeProgram, ReleaseAge},
-    swarm::{FolderOriginal, FolderState, ProjectPath, folder_original::Step},
+    swarm::{FolderOriginal, FolderState, ProjectPath, ProjectRecord, folder_original::Step},
     wire::node_status::State,
     writers::is_named_like_configuration,
 };
 
-/// How many originals of one volume a transaction changes.
+/// How many originals a transaction changes.
 const ORIGINALS_MAX: usize = 16;
 
 /// Returns the original that a volume has on a node.
@@ -19,14 +22,88 @@ pub(crate) fn stored(view: &View, volume: &str, node: &str) -> Option<FolderOrig
     view.state(&key(volume, node))
 }
 
-/// Has the node of a path supersede it. A file with settings is no data, and stays in use as their source.
+/// As [`stored`], but also finds the original of a move that release 0.6 has made.
+pub(crate) fn find(view: &View, volume: &str, node: &str) -> Option<FolderOriginal> {
+    let is_wanted =
+        |original: &FolderOriginal| original.volume == volume && original.node_id() == node;
+
+    stored(view, volume, node).or_else(|| {
+        let mut listed = view.projects().flat_map(|(_, record)| of_listed_moves(record));
+        listed.find(is_wanted)
+    })
+}
+
+/// Returns the originals that the listed moves of a project have left, the newest first. Release 0.6 has recorded nothing else
+/// about them. An upgrade renames no folder, so no step is due.
+fn of_listed_moves(record: ProjectRecord) -> Vec<FolderOriginal> {
+    let mut originals = Vec::new();
+
+    for moved in record.data.unwrap_or_default().relocations.into_iter().rev() {
+        for path in moved.paths.into_iter().filter(leaves_original) {
+            originals.push(FolderOriginal {
+                volume: path.name(),
+                path: Some(path),
+                suffix: moved.to_node_id.clone(),
+                ..Default::default()
+            });
+        }
+    }
+    originals
+}
+
+/// Stores the originals that only the listed moves of a project tell of, because its removal clears that list.
+pub fn keep_listed_originals(tx: &mut Transaction, project: &str) -> Result<(), Error> {
+    let listed = of_listed_moves(tx.project(project).unwrap_or_default());
+
+    for original in listed.into_iter().take(ORIGINALS_MAX) {
+        let has_newer_data = of_volume(tx, &original.volume).next().is_some();
+        if has_newer_data && stored(tx, &original.volume, original.node_id()).is_none() {
+            tx.put_state(&key(&original.volume, original.node_id()), &original)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the folders and files of a project that moves have turned into volumes.
+pub fn former_folders(view: &View, project: &str) -> Vec<FormerFolder> {
+    let mut originals = BTreeMap::new();
+    let listed = of_listed_moves(view.project(project).unwrap_or_default());
+
+    for original in view.all_states::<FolderOriginal>().chain(listed) {
+        originals.entry(key(&original.volume, original.node_id())).or_insert(original);
+    }
+
+    let mut folders = Vec::new();
+    for original in originals.into_values() {
+        let Some(path) = original.path.filter(|path| path.project == project) else { continue };
+        if view.node(&path.node_id.as_str().into()).is_none() {
+            continue;
+        }
+
+        folders.push(FormerFolder {
+            is_back: copies::is_bound(view, &original.volume, &path.node_id),
+            is_renamed: !original.kept_path.is_empty(),
+            node_name: view.node_name(&path.node_id).to_owned(),
+            volume: original.volume,
+            key: path.key,
+        });
+    }
+    folders
+}
+
+/// Whether a path is outdated after its move. A file with settings is no data, and stays in use as their source.
+fn leaves_original(path: &ProjectPath) -> bool {
+    let has_settings = path.is_file && is_named_like_configuration(&path.path);
+    path.is_written && !has_settings
+}
+
+/// Has the node of a path supersede it.
 pub(crate) fn record_departure(
     tx: &mut Transaction,
     path: &ProjectPath,
     suffix: impl FnOnce() -> String,
 ) -> Result<(), Error> {
-    let has_settings = path.is_file && is_named_like_configuration(&path.path);
-    if !path.is_written || has_settings {
+    if !leaves_original(path) {
         return Ok(());
     }
 

@@ -24,7 +24,7 @@ impl VolumeCalls {
 
         for copy in copies {
             let name = copy.volume.name.clone();
-            let Some(original) = originals::stored(&self.store.view(), &name, target) else {
+            let Some(original) = originals::find(&self.store.view(), &name, target) else {
                 continue;
             };
             let path = original.old_path().to_owned();

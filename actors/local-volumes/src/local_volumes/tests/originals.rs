@@ -1,8 +1,10 @@
 //! The folder `./pg` of the project `shop` has moved from the node `a` to `b`.
 
-use actors_placement::bindings::{key, of_volume, project_paths};
+use actors_placement::bindings::{MAIN, key, of_volume, project_paths};
 use actors_state::store::Transaction;
-use protocol::swarm::{FolderOriginal, FolderState, VolumeMove, folder_original::Step};
+use protocol::swarm::{
+    FolderOriginal, FolderState, VolumeBinding, VolumeMove, folder_original::Step,
+};
 use rand::{SeedableRng, rngs::StdRng};
 
 use super::{
@@ -69,4 +71,36 @@ fn volume_that_another_service_mounts_by_its_name_does_not_return() {
     add_service(&mut tx, "report", &[name().as_str()]);
 
     assert_eq!(returnable(&tx, &name(), "b", "a"), None);
+}
+
+#[test]
+fn folder_that_an_earlier_release_has_moved_can_return() {
+    let mut tx = after_move();
+    tx.remove_state::<FolderOriginal>(&key(&name(), "a")).unwrap();
+
+    let returning = returnable(&tx, &name(), "b", "a").unwrap();
+
+    assert_eq!(returning.old_path(), "/shop/pg");
+    assert_eq!(originals::former_folders(&tx, "shop").len(), 1);
+}
+
+#[test]
+fn volume_is_back_once_it_is_bound_to_the_node_of_its_original() {
+    let mut tx = after_move();
+    assert!(!originals::former_folders(&tx, "shop")[0].is_back);
+
+    let binding = VolumeBinding { node_id: "a".into(), ..Default::default() };
+    tx.put_state(&key(&name(), MAIN), &binding).unwrap();
+
+    assert!(originals::former_folders(&tx, "shop")[0].is_back);
+}
+
+#[test]
+fn original_of_an_earlier_release_outlasts_the_list_of_moves() {
+    let mut tx = after_move();
+    tx.remove_state::<FolderOriginal>(&key(&name(), "a")).unwrap();
+
+    originals::keep_listed_originals(&mut tx, "shop").unwrap();
+
+    assert_eq!(original(&tx).due(), Step::Done);
 }

@@ -22,6 +22,7 @@ use rollout::NAMESPACE_LABEL;
 
 use crate::{
     control::logic::service::to_response,
+    local_volumes::former_folders,
     stacks::logic::{content, observe, submit::stored_places},
 };
 
@@ -112,6 +113,7 @@ pub(super) fn take(view: &View, request: &CommandRequest) -> DeployedProject {
             view.services().filter(|service| service.spec.label(NAMESPACE_LABEL) != Some(name));
         project.other_services = others.map(|service| to_response(service)).collect();
         project.objects = objects_of(view, name);
+        project.former_folders = former_folders(view, name);
     }
     project
 }

@@ -30,6 +30,7 @@ use crate::{
         logic::{docker_managers::docker_manager, service, task_payloads},
         validate::ValidService,
     },
+    local_volumes::keep_listed_originals,
     stacks::logic::{
         commands::{self, Intention},
         data_record,
@@ -132,6 +133,9 @@ impl PlannedCommand {
 
         make_room(tx, &self.command)?;
         self.overrule_earlier_requests(tx, now)?;
+        if removes_whole_project(&self.command) {
+            keep_listed_originals(tx, project)?;
+        }
 
         let key = commands::key(project, id);
         let part = parts::first_part(tx, self.command);

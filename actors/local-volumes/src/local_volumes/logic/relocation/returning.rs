@@ -30,7 +30,7 @@ pub(crate) fn returnable(
     source: &str,
     target: &str,
 ) -> Option<FolderOriginal> {
-    let original = originals::stored(view, volume, target)?;
+    let original = originals::find(view, volume, target)?;
     let path = original.path.as_ref()?;
     let place = view.project(&path.project)?.places.remove(&path.key)?;
 
