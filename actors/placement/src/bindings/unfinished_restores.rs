@@ -9,11 +9,12 @@ use protocol::{
     reason::{Sentence, StatusReason},
     remedy,
     swarm::{LocalVolume, ProjectPath, UnfinishedRestore},
+    template::expand,
 };
 
 use super::{
     VolumeUser, binding, hook_volumes, key, pinned::pinned_service, record,
-    remedies::node_argument, sharing::followed_copy,
+    remedies::node_argument, sharing::followed_copy, user::slot_context,
 };
 
 /// Returns the key of the mark for the copy of a volume on a node.
@@ -64,7 +65,7 @@ fn describe_volumes_of(view: &View, task: &Task) -> Option<String> {
         return Some(why);
     }
 
-    let user = VolumeUser::of(view, task)?;
+    let Some(user) = VolumeUser::of(view, task) else { return describe_own_node(view, task) };
     user.volumes.iter().find_map(|volume| {
         let name = &volume.name;
         let own = binding(view, name, &user.name);
@@ -73,6 +74,17 @@ fn describe_volumes_of(view: &View, task: &Task) -> Option<String> {
         // A job has no data of its own.
         let bound = if user.is_job() { followed.or(own) } else { own.or(followed) }?;
         describe_volume(view, name, &bound.node_id)
+    })
+}
+
+/// A global task has no bindings. It mounts the copies on the node for which it was created.
+fn describe_own_node(view: &View, task: &Task) -> Option<String> {
+    let service = view.service(&task.service_id)?;
+    let context = slot_context(service, &task.service_annotations, task.slot);
+
+    task.spec.binding_mounts().find_map(|mount| {
+        let volume = expand(&mount.source, &context).ok()?;
+        describe_volume(view, &volume, task.node_id.as_str())
     })
 }
 

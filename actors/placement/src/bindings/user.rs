@@ -165,7 +165,7 @@ impl VolumeUser {
 }
 
 /// Returns the values for the templates in the names of a slot's volumes.
-fn slot_context(service: &Service, annotations: &Annotations, slot: u64) -> Context {
+pub(super) fn slot_context(service: &Service, annotations: &Annotations, slot: u64) -> Context {
     Context {
         service_id: service.id.to_string(),
         service_name: annotations.name.clone(),

@@ -6,8 +6,11 @@ use actors_placement::bindings::{
     Claim, VolumeHome,
     admission::{self, FoundCopies},
     claim, copies,
+    unfinished_restores::{describe_wait, volume_key},
 };
-use protocol::swarm::{CopyFault, CopyReport, ProjectData, Sticky, missing_paths::Nodes};
+use protocol::swarm::{
+    CopyFault, CopyReport, ProjectData, Sticky, UnfinishedRestore, missing_paths::Nodes,
+};
 
 use super::*;
 
@@ -223,4 +226,15 @@ fn first_task_creates_no_external_volume() {
     tx.put_project_data("shop", Some(&data)).unwrap();
 
     assert_eq!(volumes_needed_on_b(&tx, &web), ["kept"]);
+}
+
+#[test]
+fn global_task_waits_only_on_the_node_of_an_interrupted_restore() {
+    let mut tx = cluster();
+    update_db(&mut tx, |spec| spec.mode = Some(Mode::Global(Default::default())));
+    let mark = UnfinishedRestore { archive_id: "archive".into() };
+    tx.put_state(&volume_key(DATA, "a"), &mark).unwrap();
+
+    assert!(describe_wait(&tx, &running_task(&tx, "a")).is_some());
+    assert!(describe_wait(&tx, &running_task(&tx, "b")).is_none());
 }

@@ -24,7 +24,7 @@ use super::{
     state::{InFlightAssignment, SchedulerState},
     strategy::is_packed,
 };
-use crate::{pull::predecessor, spec::is_dirty};
+use crate::{bindings::unfinished_restores, pull::predecessor, spec::is_dirty};
 
 /// How many steps of a pass it costs to read the bindings of one task.
 const BOUND_STEPS: usize = 8;
@@ -188,8 +188,12 @@ impl SchedulerState {
     ) {
         let weight = weight(encoded_bytes(&task));
         let place = self.nodes.at(index).expect("it has an id");
-        let reason = match first_failure(kind, place, static_failure) {
-            Some(filter) => sentence(StatusReason::Other, &[(filter, 1)], &kind.requirements.image),
+        let obstacle = first_failure(kind, place, static_failure)
+            .map(|filter| sentence(StatusReason::Other, &[(filter, 1)], &kind.requirements.image))
+            .or_else(|| unfinished_restores::describe_wait(&self.view, &task));
+
+        let reason = match obstacle {
+            Some(reason) => reason,
             None => match self.volumes.choose(&kind.requirements.mounts, &place.node) {
                 Ok(volumes) => {
                     self.queue.remove(&task);

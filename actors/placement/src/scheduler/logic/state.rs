@@ -11,7 +11,7 @@ use actors_state::store::{Changes, ObjectChange, View, project_key, state_key};
 use protocol::{
     id::{NodeId, TaskId, VolumeId},
     objects::{List, Service, Task, TaskState},
-    swarm::VolumeRecord,
+    swarm::{UnfinishedRestore, VolumeRecord},
     wire::{GenericResource, VolumeAttachment},
 };
 
@@ -160,6 +160,10 @@ impl SchedulerState {
         if has_cluster_changed || changes.resources.keys().any(is_record) {
             self.queue.bound.all_due();
         }
+
+        // Global tasks wait for a restore too. Their reason also changes when its hold ends, which is in a record.
+        let has_marks = self.view.states::<UnfinishedRestore>("").next().is_some();
+        self.has_new_room |= has_marks && changes.resources.keys().any(is_record);
     }
 
     /// Applies the change of one task.
