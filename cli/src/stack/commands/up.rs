@@ -29,6 +29,7 @@ use crate::{
         objects,
         objects::spec_of,
         options::{BuildPolicy, DeployOptions},
+        project::check_links,
     },
     text,
     value::Invalid,
@@ -322,6 +323,9 @@ impl UpProject {
             return Ok(());
         }
         let request = request::for_services(&project, files, &deployed, Verb::Start(start));
+        Box::pin(check_links(&mut project.client, &project.name, &project.services, &request))
+            .await?;
+
         let progress = CommandProgress::default();
         Box::pin(command_runner::run(&mut project.client, &request, &progress)).await.map(drop)
     }

@@ -1,34 +1,72 @@
 //! Keeps `start` and `restart` from going on with the earlier target of a link such as `./data`. Only `up` follows a link.
+//!
+//! A container mounts the target without links, so another target needs a new container. These commands promise to keep the
+//! container and its own files.
 
 use std::path::Path;
 
 use compose::lacks_files;
-use protocol::wire::Service;
+use protocol::{swarm::CommandRequest, wire::Service};
 use swarm_client::{Client, Error};
 
 use super::origin;
 use crate::stack::{
+    command_runner,
     objects::{self, spec_of},
     options::DeployOptions,
 };
 
-/// Fails if one of these services mounts the earlier target of a link in the folder from which its project was last deployed.
+/// A link that no longer leads to the path that its services mount.
+struct ChangedLink {
+    earlier_target: String,
+    refusal: String,
+}
+
+/// Fails if a request would start one of the `services` of a project on the earlier target of a link.
 pub(crate) async fn check_links(
     client: &mut Client,
     project: &str,
     services: &[Service],
+    request: &CommandRequest,
 ) -> Result<(), Error> {
+    let links = changed_links(client, project, services).await?;
+    if links.is_empty() {
+        return Ok(());
+    }
+
+    // Only the plan knows which dependencies start too, and which services run already.
+    let planned = command_runner::plan(client, request).await?;
+    let specs = services.iter().map(spec_of);
+    let started = specs.filter(|spec| {
+        planned.steps().any(|step| step.name == spec.name() && !step.changes_nothing)
+    });
+
+    for mount in started.flat_map(|spec| spec.bind_mounts()) {
+        if let Some(link) = links.iter().find(|link| link.earlier_target == mount.source) {
+            return Err(Error::Failed(link.refusal.clone()));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the changed links of these services in the folder from which their project was last deployed.
+async fn changed_links(
+    client: &mut Client,
+    project: &str,
+    services: &[Service],
+) -> Result<Vec<ChangedLink>, Error> {
     let mounts = services.iter().flat_map(|service| spec_of(service).bind_mounts());
     let sources = Vec::from_iter(mounts.map(|mount| &mount.source));
 
     let local_node = DeployOptions::default().mounts.local_node(client).map(str::to_owned);
-    let Some(node_id) = local_node.filter(|_| !sources.is_empty()) else { return Ok(()) };
+    let Some(node_id) = local_node.filter(|_| !sources.is_empty()) else { return Ok(Vec::new()) };
 
     let stored = objects::stored_stack(client, project).await?;
-    let Some(last) = stored.data.and_then(|record| record.origin) else { return Ok(()) };
+    let Some(last) = stored.data.and_then(|record| record.origin) else { return Ok(Vec::new()) };
     let folder = Path::new(&last.folder);
     let identity = origin::of_folder(folder).folder_identity;
 
+    let mut links = Vec::new();
     for (key, place) in &stored.places {
         let is_mounted_here = place.node_id == node_id && sources.contains(&&place.path);
         if !is_mounted_here || !place.is_linked_from(&identity) {
@@ -37,14 +75,15 @@ pub(crate) async fn check_links(
 
         let Ok(target) = folder.join(key).canonicalize() else { continue };
         if target != Path::new(&place.path) && !lacks_files(&target) {
-            return Err(Error::Failed(format!(
+            let refusal = format!(
                 "nothing was changed, because {key} now leads to {}, and its services still have \
-                 {}: to use the new target, run `swarmctl up` in {}",
+                 {}: to replace their containers by ones with the new target, run `swarmctl up` in {}",
                 target.display(),
                 place.path,
                 last.folder
-            )));
+            );
+            links.push(ChangedLink { earlier_target: place.path.clone(), refusal });
         }
     }
-    Ok(())
+    Ok(links)
 }

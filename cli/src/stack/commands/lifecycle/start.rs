@@ -65,6 +65,7 @@ pub(crate) async fn start(
     };
 
     let request = request::for_services(&project, &files, &services, Verb::Start(verb));
+    check_links(&mut project.client, &project.name, &project.services, &request).await?;
     command_runner::run(&mut project.client, &request, &CommandProgress::default()).await.map(drop)
 }
 
@@ -86,6 +87,7 @@ pub(crate) async fn restart(
     };
     let mut request = request::for_services(&project, &files, &services, Verb::Start(verb.clone()));
     request.manner = Some(flags.timeout.manner());
+    check_links(&mut project.client, &project.name, &project.services, &request).await?;
 
     // Only the plan knows which other services restart too, and so need their files.
     let planned = command_runner::plan(&mut project.client, &request).await?;
@@ -97,7 +99,7 @@ pub(crate) async fn restart(
     command_runner::run(&mut project.client, &request, &CommandProgress::default()).await.map(drop)
 }
 
-/// Like `chosen_services`, but fails unless the named services are deployed, and would start on the data that their paths lead to.
+/// Like `chosen_services`, but fails unless the named services are deployed.
 async fn startable_services(
     project: &mut DeployedProject,
     files: &ProjectFiles,
@@ -113,7 +115,5 @@ async fn startable_services(
         }
     }
 
-    let services = chosen_services(project, files, keys).await?;
-    check_links(&mut project.client, &project.name, &services).await?;
-    Ok(services)
+    chosen_services(project, files, keys).await
 }
