@@ -12,7 +12,7 @@ use protocol::{
         KeptSecret, MountPlace, MountSource,
         mount_source::{Declaration, Kind},
     },
-    wire::{Mount, ServiceSpec, secret_reference::Target},
+    wire::{ContainerSpec, Mount, SecretReference, ServiceSpec, secret_reference::Target},
 };
 
 use super::{MountPlanner, adoption::place_at, rewrite::secret_of};
@@ -166,17 +166,26 @@ impl MountPlanner<'_> {
 
         specs.filter_map(ServiceSpec::container).find_map(|container| {
             let secret = container.secrets.iter().find(|old| old.secret_name.starts_with(&name))?;
-            let Target::File(file) = secret.target.as_ref()?;
-
-            Some(KeptSecret {
-                name: secret.secret_name.clone(),
-                is_packed: container.instructions().is_packed(&file.name),
-                uid: file.uid.clone(),
-                gid: file.gid.clone(),
-                mode: file.mode,
-            })
+            kept_secret(container, secret).map(|(_, kept)| kept)
         })
     }
+}
+
+/// Returns the target of a secret in a deployed container, and what lets the next deployment keep it.
+pub(super) fn kept_secret(
+    container: &ContainerSpec,
+    secret: &SecretReference,
+) -> Option<(String, KeptSecret)> {
+    let Target::File(file) = secret.target.as_ref()?;
+
+    let kept = KeptSecret {
+        name: secret.secret_name.clone(),
+        is_packed: container.instructions().is_packed(&file.name),
+        uid: file.uid.clone(),
+        gid: file.gid.clone(),
+        mode: file.mode,
+    };
+    Some((file.name.clone(), kept))
 }
 
 /// Returns the end of a key that its path has in every checkout: `shared` for `../shared`.

@@ -10,7 +10,8 @@ use protocol::{
     wire::{Mount, ServiceSpec},
 };
 
-use super::{MountPlanner, home::is_global};
+use super::{MountPlanner, home::is_global, kept_files::kept_secret};
+use crate::deployed::spec_of;
 
 impl MountPlanner<'_> {
     /// Adds mounts so that a service sees live data inside its read-only folders. If it reads `./site`, and the data of
@@ -39,15 +40,39 @@ impl MountPlanner<'_> {
             }
 
             // The engine cannot create a mount point in a read-only folder, so each mount point must exist already.
+            let service = spec.name().to_owned();
             let Some(container) = spec.container_mut() else { return };
             if self.kind_of(&outer) == Some(Kind::Absent) {
-                // The checkout lacks the outer folder, so the inner mounts replace it.
                 container.mounts.retain(|mount| *mount != outer);
+                self.send_missing_folder(outer, &nested, &service);
             } else if self.cluster.local_node.is_some() {
                 // The checkout is on a node and may be mounted as it is, so only its folders can be mount points.
                 nested.retain(|inner| self.kind_of(inner) == Some(Kind::Folder));
             }
             container.mounts.extend(nested);
+        }
+    }
+
+    /// Sends a folder with only the mount points for `nested`, in place of one that the checkout lacks. Without it, the target
+    /// would be a writable folder of the container.
+    fn send_missing_folder(&mut self, outer: Mount, nested: &[Mount], service: &str) {
+        let deployed = self.cluster.project.service(service).map(spec_of);
+        let Some(container) = deployed.and_then(ServiceSpec::container) else {
+            return self.send_file(outer, service, None);
+        };
+
+        let has_mount_like =
+            |mount: &Mount| container.mounts.iter().any(|old| old.target == mount.target);
+        let has_same_mounts = !has_mount_like(&outer) && nested.iter().all(has_mount_like);
+        if self.cluster.resets_places || !has_same_mounts {
+            return self.send_file(outer, service, None);
+        }
+
+        // What was sent before has the mount points, and may have files. Earlier releases have sent nothing, which stays so,
+        // because an unchanged deployment replaces no container.
+        let mut sent = container.secrets.iter().filter_map(|old| kept_secret(container, old));
+        if let Some((_, kept)) = sent.find(|(target, _)| *target == outer.target) {
+            self.send_file(outer, service, Some(kept));
         }
     }
 

@@ -450,7 +450,7 @@ impl MountPlanner<'_> {
     }
 
     /// Plans the secret that stands for a file or a read-only folder.
-    fn send_file(&mut self, mount: Mount, service: &str, kept: Option<KeptSecret>) {
+    pub(super) fn send_file(&mut self, mount: Mount, service: &str, kept: Option<KeptSecret>) {
         let key = self.sources.key(&mount);
         let secret = secret_of(self.project.stack, key);
 

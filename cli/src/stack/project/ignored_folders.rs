@@ -1,9 +1,10 @@
-//! Keeps a clone from taking away the files of a folder that Git ignores inside a read-only source, such as `./site/media`.
+//! Keeps a clone from taking away a folder or file that Git ignores inside a read-only source, such as `./site/media`.
 //!
-//! A source is mounted or sent as a whole, so its service cannot keep only that folder.
+//! A source is mounted or sent as a whole, so its service cannot keep only that part.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fs::DirEntry,
     path::{Path, PathBuf},
 };
 
@@ -15,19 +16,19 @@ use protocol::{
 };
 use swarm_client::Error;
 
-use super::origin;
+use super::{leftovers, origin};
 use crate::stack::options::DeployOptions;
 
 /// A source with more entries that Git does not ignore is not searched.
 const ENTRIES_MAX: usize = 20_000;
 
-/// How many folders are recorded. Further ones are not protected.
-const FOLDERS_MAX: usize = 100;
+/// How many folders and files are recorded. Further ones are not protected.
+const PATHS_MAX: usize = 200;
 
-/// Tools fill these folders again by themselves.
-const GENERATED_FOLDERS: [&str; 2] = ["__pycache__", "node_modules"];
+/// No further file is recorded once this many paths are, so that files leave room for folders.
+const PATHS_FOR_FILES_MAX: usize = 100;
 
-/// Fails if a service would lose an ignored folder that another checkout has deployed. Otherwise returns the
+/// Fails if a service would lose an ignored folder or file that another checkout has deployed. Otherwise returns the
 /// `ignored_folders` for the next record.
 pub(super) fn check(
     stack: &Stack,
@@ -57,20 +58,24 @@ pub(super) fn check(
             if owner != checkout && !may_leave {
                 return Err(Error::Failed(format!(
                     "nothing was deployed, because Git ignores ./{key}, and {service} would lose \
-                     the files that another checkout has had there: copy them into this project \
+                     what another checkout has had there: copy it into this project \
                      folder, or add --leave-data {service}"
                 )));
             }
             next.remove(key);
         }
 
-        for folder in ignored_in(source.path()).iter().filter(|folder| source.shows(folder)) {
-            if let Ok(key) = folder.strip_prefix(&project) {
-                next.insert(key.display().to_string(), checkout.clone());
+        for path in ignored_in(source.path()).iter().filter(|path| source.shows(path)) {
+            let Ok(inner) = path.strip_prefix(&project) else { continue };
+            let key = inner.display().to_string();
+
+            let limit = if path.is_dir() { PATHS_MAX } else { PATHS_FOR_FILES_MAX };
+            if next.len() < limit || next.contains_key(&key) {
+                next.insert(key, checkout.clone());
             }
         }
     }
-    Ok(next.into_iter().take(FOLDERS_MAX).collect())
+    Ok(next)
 }
 
 /// A read-only source with files in the project folder, as one service mounts it.
@@ -99,7 +104,7 @@ impl<'s> ReadSource<'s> {
         Path::new(&self.mount.source)
     }
 
-    /// Whether the service gets the files of a folder from this source, and not from another mount or from written data.
+    /// Whether the service gets a folder or file from this source, and not from another mount or from written data.
     fn shows(&self, folder: &Path) -> bool {
         let Ok(inner) = folder.strip_prefix(self.path()) else { return false };
 
@@ -124,42 +129,66 @@ fn overlaps_written_source(stack: &Stack, folder: &Path) -> bool {
     sources.any(|source| source.starts_with(folder) || folder.starts_with(source))
 }
 
-/// Returns the outermost folders with files that Git ignores inside a source. Hidden ones belong to tools, and do not count.
+/// Returns the outermost folders and files that Git ignores inside a source, in order. Leftovers do not count.
 fn ignored_in(source: &Path) -> Vec<PathBuf> {
-    let tracked = tracked_folders(source);
+    let tracked = tracked_paths(source);
     let mut ignored = Vec::new();
 
-    for entry in tracked.iter().flat_map(|folder| folder.read_dir()).flatten().flatten() {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        let is_of_tool = name.starts_with('.') || GENERATED_FOLDERS.contains(&name.as_str());
-        let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
-
+    let folders = tracked.iter().filter(|path| path.is_dir());
+    for entry in folders.flat_map(|folder| folder.read_dir()).flatten().flatten() {
         let path = entry.path();
-        if is_folder && !is_of_tool && !tracked.contains(&path) && !lacks_files(&path) {
+        if !tracked.contains(&path) && has_files_of_user(&entry) {
             ignored.push(path);
         }
     }
+
+    ignored.sort();
     ignored
 }
 
-/// Returns a source and the folders in it that Git does not ignore. Returns none outside a repository, or for a huge source.
-fn tracked_folders(source: &Path) -> BTreeSet<PathBuf> {
+/// Whether an entry is a file that is no leftover, or a folder with such a file at any depth.
+fn has_files_of_user(entry: &DirEntry) -> bool {
+    let name = entry.file_name().to_string_lossy().into_owned();
+    let Ok(kind) = entry.file_type() else { return false };
+
+    if !kind.is_dir() {
+        return kind.is_file() && !leftovers::is_file(&name);
+    }
+    if leftovers::is_folder(&name) {
+        return false;
+    }
+
+    // A folder that this user may not read belongs to a service, and so counts.
+    let Ok(entries) = entry.path().read_dir() else { return true };
+    entries.flatten().any(|inner| has_files_of_user(&inner))
+}
+
+/// Returns a source and the folders and files in it that Git does not ignore, without links and hidden folders. Returns none
+/// outside a repository, or for a huge source.
+fn tracked_paths(source: &Path) -> BTreeSet<PathBuf> {
     if origin::repository(source).is_none() {
         return BTreeSet::new();
     }
 
-    let mut folders = BTreeSet::from([source.to_owned()]);
-    let walk = WalkBuilder::new(source).ignore(false).git_global(false).build();
+    let mut builder = WalkBuilder::new(source);
+    builder.ignore(false).git_global(false).hidden(false).filter_entry(|entry| {
+        let is_folder = entry.file_type().is_some_and(|kind| kind.is_dir());
+        let is_hidden = entry.file_name().to_string_lossy().starts_with('.');
+        let is_hidden_folder = is_folder && is_hidden && entry.depth() > 0;
 
-    for (position, entry) in walk.flatten().enumerate() {
+        !is_hidden_folder
+    });
+
+    let mut paths = BTreeSet::from([source.to_owned()]);
+    for (position, entry) in builder.build().flatten().enumerate() {
         if position == ENTRIES_MAX {
             return BTreeSet::new();
         }
-        if entry.file_type().is_some_and(|kind| kind.is_dir()) {
-            folders.insert(entry.into_path());
+        if !entry.path_is_symlink() {
+            paths.insert(entry.into_path());
         }
     }
-    folders
+    paths
 }
 
 #[cfg(test)]
@@ -168,19 +197,36 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn only_ignored_folders_with_files_of_the_user_count() {
+    /// Returns what counts as ignored in a source with these files.
+    fn ignored_names(patterns: &str, files: &[&str]) -> Vec<String> {
         let checkout = tempfile::tempdir().unwrap();
         let site = checkout.path().join("site");
         fs::create_dir(checkout.path().join(".git")).unwrap();
-        fs::write(checkout.path().join(".gitignore"), "media\nempty\n__pycache__\n").unwrap();
+        fs::write(checkout.path().join(".gitignore"), patterns).unwrap();
 
-        for folder in ["media", "pages", "__pycache__"] {
-            fs::create_dir_all(site.join(folder)).unwrap();
-            fs::write(site.join(folder).join("file"), "text").unwrap();
+        for file in files.iter().map(|file| site.join(file)) {
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, "text").unwrap();
         }
-        fs::create_dir(site.join("empty")).unwrap();
 
-        assert_eq!(ignored_in(&site), [site.join("media")]);
+        let name_of = |path: &PathBuf| path.strip_prefix(&site).unwrap().display().to_string();
+        ignored_in(&site).iter().map(name_of).collect()
+    }
+
+    #[test]
+    fn only_ignored_folders_with_files_of_the_user_count() {
+        let patterns = "media\nempty\n__pycache__\nlogs\nvar\n";
+        let files =
+            ["media/a", "pages/a", "empty/.gitkeep", "__pycache__/a", "logs/a", "var/app.log"];
+
+        assert_eq!(ignored_names(patterns, &files), ["media"]);
+    }
+
+    #[test]
+    fn only_ignored_files_of_the_user_count() {
+        let patterns = "*.pem\n.htpasswd\n*.pyc\n.DS_Store\n";
+        let files = ["page", ".htaccess", ".htpasswd", "tls/key.pem", "app.pyc", ".DS_Store"];
+
+        assert_eq!(ignored_names(patterns, &files), [".htpasswd", "tls/key.pem"]);
     }
 }

@@ -13,6 +13,7 @@ mod facts;
 mod failures;
 mod ignored_folders;
 mod image_volumes;
+mod leftovers;
 mod local_engine;
 mod mounted_files;
 mod named_images;
@@ -157,7 +158,7 @@ async fn prepare_project(
     let plan = Box::pin(preparation::apply(client, stack, &mut request, findings)).await?;
     external_volumes::check(client, stack, findings).await?;
     sent::add_secrets(stack, &plan, findings)?;
-    Box::pin(sent::warn_of_kept_files(client, &plan, findings)).await?;
+    Box::pin(sent::warn_of_kept_files(client, stack, &plan, findings)).await?;
 
     let mut sent_folders = SentFolders::new(&plan, options)?;
     if !stack.builds.is_empty() || !plan.folders.is_empty() {

@@ -21,7 +21,7 @@ use protocol::{
 };
 use ring::digest::{Context, Digest, SHA256, digest};
 use swarm_client::error::reason;
-use tar::{Builder, Header, HeaderMode};
+use tar::{Builder, EntryType, Header, HeaderMode};
 
 use crate::image::archive::{ImageArchive, scratch_file};
 
@@ -30,6 +30,9 @@ const READ_BY_ALL: u32 = 0o004;
 
 /// macOS writes this file when a user only looks at a folder, which must not replace any task.
 const FINDER_SETTINGS: &str = ".DS_Store";
+
+/// The mode of a sent folder that everyone may read.
+const FOLDER_MODE: u32 = 0o755;
 
 /// What a folder contains, as a node compares it with a volume.
 pub(super) struct FolderContent {
@@ -104,6 +107,28 @@ pub(super) fn secret(path: &Path, mount_points: &[PathBuf]) -> io::Result<Secret
         return Err(unreadable(path)(too_large()));
     }
     Ok(SecretFile { data, is_packed: true, file, private_path })
+}
+
+/// Packs a folder that has nothing but the empty folders at the relative paths `mount_points`.
+pub(super) fn empty_folder(mount_points: &[PathBuf]) -> io::Result<SecretFile> {
+    let mut archive = Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
+
+    // The last ancestor is the empty path, which stands for the folder itself.
+    for folder in BTreeSet::from_iter(mount_points.iter().flat_map(|point| point.ancestors())) {
+        let mut header = Header::new_gnu();
+        header.set_entry_type(EntryType::Directory);
+        header.set_mode(FOLDER_MODE);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mtime(0);
+        header.set_size(0);
+        archive.append_data(&mut header, Path::new(FILL_FOLDER).join(folder), io::empty())?;
+    }
+
+    let data = archive.into_inner()?.finish()?;
+    let file =
+        FileTarget { name: String::new(), uid: "0".into(), gid: "0".into(), mode: FOLDER_MODE };
+    Ok(SecretFile { data, is_packed: true, file, private_path: None })
 }
 
 /// A private file of another owner was given to the user that needs it.

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    io,
     path::{Path, PathBuf},
 };
 
@@ -37,8 +38,7 @@ pub(super) fn add_secrets(
 
         let packed = match &sent.kept {
             Some(kept) => without_data(kept),
-            None => pack::secret(Path::new(&sent.source), &covered)
-                .map_err(|error| place.diagnostic(error))?,
+            None => pack_source(sent, &covered).map_err(|error| place.diagnostic(error))?,
         };
         let SecretFile { data, is_packed, file, private_path } = packed;
 
@@ -80,13 +80,14 @@ pub(super) fn add_secrets(
 /// Warns of each source whose deployed secret is kept, unless that secret is as empty as the source.
 pub(super) async fn warn_of_kept_files(
     client: &mut Client,
+    stack: &Stack,
     plan: &Preparation,
     findings: &mut Vec<Finding>,
 ) -> Result<(), Error> {
     for sent in &plan.files {
         let Some(kept) = &sent.kept else { continue };
 
-        if let Ok(packed) = pack::secret(Path::new(&sent.source), &[]) {
+        if let Ok(packed) = pack_source(sent, &covered_folders(stack, plan, sent)) {
             let deployed = client.payload(PayloadKind::Secret, &kept.name).await?;
             let wanted = SecretSpec { data: packed.data.into(), ..Default::default() };
             if client.has_data(PayloadKind::Secret, &deployed, &wanted).await? {
@@ -109,7 +110,20 @@ fn without_data(kept: &KeptSecret) -> SecretFile {
     SecretFile { data: Vec::new(), is_packed, file, private_path: None }
 }
 
-/// Returns the written folders inside a sent one over which its service mounts their live data.
+fn pack_source(sent: &FileUpload, covered: &[PathBuf]) -> io::Result<SecretFile> {
+    if is_missing(sent) && !covered.is_empty() {
+        return pack::empty_folder(covered);
+    }
+    pack::secret(Path::new(&sent.source), covered)
+}
+
+/// Whether this checkout lacks a sent source, as it may lack a folder that only surrounds live data.
+fn is_missing(sent: &FileUpload) -> bool {
+    Path::new(&sent.source).try_exists().is_ok_and(|exists| !exists)
+}
+
+/// Returns the written folders inside a sent one over which its service mounts their live data. In a missing folder, every
+/// inner mount counts, because none has a mount point.
 fn covered_folders(stack: &Stack, plan: &Preparation, sent: &FileUpload) -> Vec<PathBuf> {
     let project = stack.project_folder.clone().unwrap_or_default();
     let service = stack.services.iter().find(|service| service.spec.name() == sent.service);
@@ -125,10 +139,11 @@ fn covered_folders(stack: &Stack, plan: &Preparation, sent: &FileUpload) -> Vec<
             || (!source.is_file() && plan.placed_keys.iter().any(|key| project.join(key) == source))
     };
 
+    let lacks_all = is_missing(sent);
     let inner = mounts
-        .filter(|mount| mount.readonly)
+        .filter(|mount| lacks_all || mount.readonly)
         .filter_map(|mount| Path::new(&mount.target).strip_prefix(&sent.target).ok());
-    inner.filter(is_written).map(Path::to_owned).collect()
+    inner.filter(|path| lacks_all || is_written(path)).map(Path::to_owned).collect()
 }
 
 /// Returns the name of a secret. Another service may need the same folder with the content of the `covered` ones.

@@ -184,10 +184,7 @@ impl Project {
 
     /// Returns the paths at which the containers of a service try to write tokens.
     pub(super) fn token_targets(&self, service: Service) -> Vec<&'static str> {
-        // If the outer folder is sent, only the folder in it is a mount. A write beside that stays in the container.
-        let mut mounts = self.effective_mounts(service);
-        mounts.retain(|mount| *mount != Mount::OuterFolder);
-        mounts.into_iter().map(Mount::target).collect()
+        self.effective_mounts(service).into_iter().map(Mount::target).collect()
     }
 
     pub(super) fn compose_file(&self) -> String {

@@ -89,6 +89,8 @@ fn up_follows_a_link_that_is_pointed_at_a_restored_folder() {
     fs::remove_file(&link).expect("it exists");
     symlink("../restored", &link).expect("a link");
 
+    // The service runs, so this starts nothing on the earlier target.
+    machine.run("-f shop/compose.yml start");
     let refusal = machine.try_run("-f shop/compose.yml restart").expect_err("it cannot follow");
     assert_has(&refusal, "./data now leads to");
     machine.run("-f shop/compose.yml up");
@@ -164,4 +166,23 @@ fn file_that_is_copied_away_and_back_keeps_its_journal() {
     replace_by_copy(&machine, "db");
     machine.run("up");
     assert_eq!(machine.shell("web", "cat /app/db-wal"), "rows");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn missing_folder_around_live_data_is_read_only() {
+    let machine = Machine::start();
+    machine.write_services(
+        "db: {<<: *quick, volumes: [./files/db:/db]}, web: {<<: *quick, volumes: [./files:/outer:ro]}",
+    );
+    machine.run("up --send-files");
+
+    machine.shell("db", "printf rows >/db/table");
+
+    let script = "(: >/outer/note) 2>/dev/null && printf writable,; cat /outer/db/table";
+    assert_eq!(machine.shell("web", script), "rows");
+
+    let output = machine.run("up --send-files");
+    assert_has(&output, "Keeping service shop_web");
+    assert!(!output.contains("keeps what was last sent"), "{output}");
 }

@@ -76,3 +76,17 @@ fn folder_that_was_written_stays_if_the_new_checkout_has_no_files() {
 
     assert_eq!(cluster.mounted_source(checkout(KEYS).path()), first_source);
 }
+
+#[test]
+fn missing_folder_around_live_data_is_sent_unless_that_would_replace_a_container() {
+    let sent_targets = |mut cluster: Cluster| {
+        let folder = checkout("volumes: [./files/db:/db, ./files:/data:ro]");
+        let files = cluster.plan(folder.path(), LAPTOP).unwrap().plan.files;
+        Vec::from_iter(files.into_iter().map(|file| file.target))
+    };
+    assert_eq!(sent_targets(Cluster::default()), ["/data"]);
+
+    let mut deployed = Cluster::with_earlier_mount(Type::Volume);
+    deployed.earlier_mount.as_mut().unwrap().target = "/data/db".into();
+    assert_eq!(sent_targets(deployed), Vec::<String>::new());
+}
