@@ -2,9 +2,10 @@
 
 use super::{beside, project_machine::Machine};
 use crate::{
-    daemon::eventually,
+    daemon::{Place, eventually},
     damaged_log::{lose_changes_from, page_before_next_changes},
     docker_engine::{Engine, IMAGE},
+    fleet::lasting,
     swarm::Swarm,
     volume_data::assert_has,
 };
@@ -43,7 +44,7 @@ const READ_IN_NEW_CONTAINER: &str = "! test -e /old-container && cat /data/table
 fn up_after_a_repair_finds_the_data_of_a_lost_deployment_and_move() {
     let engine = Engine::isolated();
     let target = Engine::isolated();
-    let mut swarm = Swarm::on(vec![beside(&engine, "m1")]);
+    let mut swarm = Swarm::on(vec![Place { engine: engine.host(), ..lasting("m1") }]);
     let _worker = swarm.worker(beside(&target, "w1"));
     let folder = tempfile::tempdir().expect("a folder");
     let mut machine = Machine { manager: swarm.managers.remove(0), engine, folder };

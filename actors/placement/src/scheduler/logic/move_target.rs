@@ -40,8 +40,22 @@ pub fn obstacle_on(
         }
     }
 
+    let successors = Vec::from_iter(tasks.iter().map(|task| with_present_placement(view, task)));
+    let successors = Vec::from_iter(&successors);
+
     let leaves_node = |_: &Task| false;
-    first_failure_on(view, node, tasks, leaves_node).map(|filter| filter.phrase().to_owned())
+    first_failure_on(view, node, &successors, leaves_node).map(|filter| filter.phrase().to_owned())
+}
+
+/// Returns a task with the placement that its successor gets. A task keeps its old constraints through an update that
+/// changes nothing else, and must not prevent the move for which they were removed.
+fn with_present_placement(view: &View, task: &Task) -> Task {
+    let mut successor = task.clone();
+
+    if let Some(present) = view.service(&task.service_id).and_then(|service| service.task_spec()) {
+        Arc::make_mut(&mut successor.spec).placement.clone_from(&present.placement);
+    }
+    successor
 }
 
 /// Says why a move must not replace the copy on `target`, if that copy may have writes that the one in `home` lacks.
