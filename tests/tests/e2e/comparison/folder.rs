@@ -14,9 +14,6 @@ use crate::docker_engine::IMAGE;
 
 const IGNORED_FILES: &str = "/disk*\n/files\n/link\n/media\n/store";
 
-/// Makes the checkouts clones of one repository. Nothing connects to this address.
-const REMOTE: &str = "https://git.invalid/shop.git";
-
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Checkout {
     First,
@@ -115,9 +112,16 @@ impl ProjectFolders {
         all.into_iter().map(|checkout| self.path(checkout)).filter(|path| path.exists()).collect()
     }
 
+    /// Returns the address that makes the checkouts clones of one repository, which no other sequence has. Nothing
+    /// connects to it.
+    fn remote(&self) -> String {
+        let unique_name = self.0.path().file_name().expect("it has a name");
+        format!("https://git.invalid/team/shop{}.git", unique_name.display())
+    }
+
     fn commit(&self) {
         self.git(Checkout::First, "init --quiet --template=");
-        self.git(Checkout::First, &format!("remote add origin {REMOTE}"));
+        self.git(Checkout::First, &format!("remote add origin {}", self.remote()));
         self.git(Checkout::First, "add --all");
         self.git(
             Checkout::First,
@@ -128,7 +132,7 @@ impl ProjectFolders {
     fn make_clone(&self, checkout: Checkout) {
         let target = self.path(checkout);
         self.git(Checkout::First, &format!("clone --quiet --template= . {}", target.display()));
-        self.git(checkout, &format!("remote set-url origin {REMOTE}"));
+        self.git(checkout, &format!("remote set-url origin {}", self.remote()));
     }
 
     fn git(&self, checkout: Checkout, line: &str) {

@@ -29,8 +29,9 @@ fn folder_that_has_moved_away_and_back_has_the_newest_data_at_its_path() {
         eventually("a container", || target.running("shop_db")?.pop().ok_or_else(String::new));
     target.shell(&container, "printf +away >>/data/table");
 
-    let refusal = machine.try_run("up --reset-mounts").expect_err("it is refused");
-    assert_has(&refusal, "has moved from");
+    // The old path must not come into use again.
+    assert_has(&machine.run("up --reset-mounts"), &format!("./data is volume {volume}"));
+    assert!(!machine.folder.path().join("data").exists());
 
     machine.run(&format!("volume move {volume} --to m1"));
     machine.shell("db", "printf +back >>/data/table");
