@@ -33,7 +33,7 @@ use super::*;
 use crate::tree::LoopsTree;
 
 /// The number of actors that run while this manager leads.
-const LOOPS: usize = 29;
+const LOOPS: usize = 30;
 
 const SECOND: Duration = Duration::from_secs(1);
 const BUDGET: RestartBudget = RestartBudget { restarts: 5, window: Duration::from_secs(60) };

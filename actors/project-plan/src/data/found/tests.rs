@@ -16,7 +16,9 @@ fn database() -> ServiceSpec {
     let mode = Some(Mode::Replicated(ReplicatedService { replicas: 1 }));
     let mut spec = ServiceSpec { mode, ..Default::default() };
     spec.annotations.get_or_insert_default().name = SERVICE.into();
-    spec.task.get_or_insert_default().runtime = Some(Runtime::Container(ContainerSpec::default()));
+
+    let container = ContainerSpec { image: "database".into(), ..Default::default() };
+    spec.task.get_or_insert_default().runtime = Some(Runtime::Container(container));
 
     keep_image_volumes(&mut spec);
     spec
