@@ -121,7 +121,11 @@ fn logic_is_pure() {
         }
         source
             .code()
-            .filter(|(_, line)| banned.iter().any(|word| line.contains(word)))
+            .filter(|(_, line)| {
+                // A field such as `awaited_uses` is not the keyword.
+                let line = line.replace(".awaited", "");
+                banned.iter().any(|word| line.contains(word))
+            })
             .map(|(number, line)| format!("{}:{number}: {}", source.path, line.trim()))
             .collect()
     });

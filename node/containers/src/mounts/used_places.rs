@@ -80,6 +80,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn damaged_notes_count_as_empty_and_are_written_again() {
+        let state = tempfile::tempdir().unwrap();
+        let place = UsedPlace::at(Kind::Volume, "/data", "shop_data");
+        note(state.path(), "shop", vec![place.clone()]).unwrap();
+
+        fs::write(state.path().join(FOLDER).join("shop"), [0xff; 16]).unwrap();
+        assert!(examine(state.path(), "shop").is_empty());
+
+        note(state.path(), "shop", vec![place.clone()]).unwrap();
+        assert_eq!(examine(state.path(), "shop"), [place]);
+    }
+
+    #[test]
     fn noted_folder_counts_as_missing_while_it_has_no_files() {
         let state = tempfile::tempdir().unwrap();
         let data = tempfile::tempdir().unwrap();

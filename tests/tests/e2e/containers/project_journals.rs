@@ -78,7 +78,7 @@ fn file_that_an_operator_has_replaced_gets_no_old_journal() {
     for (stop, start) in [("stop", "start"), ("down", "up")] {
         machine.shell("web", "printf rows >/app/db-wal");
         machine.run(stop);
-        machine.write("db", "restored by hand");
+        machine.write("db", &format!("restored by hand after {stop}"));
         machine.run(start);
 
         assert_eq!(journal_in_new_container(&machine), "", "after {stop}");

@@ -36,7 +36,7 @@ impl Origin {
             Self::Manager => "/srv/shop",
             Self::Laptop => "/home/shop",
             Self::Ci => "/builds/shop",
-            Self::ScratchClone => "/work/shop",
+            Self::ScratchClone => "/scratch/shop",
         })
     }
 
