@@ -49,6 +49,13 @@ const FACTS_BYTES_MAX: usize = 128 << 10;
 /// The largest encoded size of the record of restrictions.
 const RESTRICTIONS_BYTES_MAX: usize = 128 << 10;
 
+/// The IDs of the secrets and configs that a new revision refers to.
+enum RevisionPayloads {
+    Sent(Vec<String>),
+    /// `swarmctl run` sends only those of a part of the project, so the revision keeps those of the newest one, if there is any.
+    OfNewestOr(Vec<String>),
+}
+
 impl Submission {
     /// Checks a deployment, and prepares a revision with its specs. If `places` is given, it replaces the
     /// stored record of where the mounts of the project are.
@@ -84,33 +91,46 @@ impl Submission {
         check_stored_facts(&submission.plan)?;
         submission.check_data_limits(view)?;
 
-        let running = cluster.running;
-        let services = take_revision_services(&mut submission.plan, &running);
-        let mut content = StackContent { services, payload_ids };
-
-        // `swarmctl run` deploys only a part of the project, so the revision keeps the secrets and configs of the last one.
-        if is_for_run
-            && let Some(newest) = stack.revisions.first()
-            && let Ok(earlier) = content::load(view, &stack.name, newest)
-        {
-            content.payload_ids = earlier.payload_ids;
-        }
-
-        // Running services that no revision describes first get one of their own, as a target for rollbacks.
-        let newest = stack.revisions.first();
-        let newest_content =
-            newest.and_then(|newest| content::load(view, &stack.name, newest).ok());
-        let has_revision_of_running =
-            newest_content.as_ref().is_some_and(|old| !is_redeployed(view, &stack, old));
-        if !running.is_empty() && !has_revision_of_running {
-            submission.adopt(&running, random)?;
-        }
-        submission.set_kind_and_content(newest.zip(newest_content.as_ref()), &content, random)?;
+        let payloads = if is_for_run {
+            RevisionPayloads::OfNewestOr(payload_ids)
+        } else {
+            RevisionPayloads::Sent(payload_ids)
+        };
+        submission.prepare_revision(view, &stack, &cluster.running, payloads, random)?;
         submission.revision.commit = commit;
 
         submission.check_revision_limits()?;
         check_stack_count(view, &stack)?;
         Ok(submission)
+    }
+
+    /// Moves the planned specs into the content of the new revision. If no stored revision describes the `running`
+    /// services, they first get one of their own, as a target for rollbacks.
+    fn prepare_revision(
+        &mut self,
+        view: &View,
+        stack: &Stack,
+        running: &Running,
+        payloads: RevisionPayloads,
+        random: &mut impl RngCore,
+    ) -> Result<(), Error> {
+        let newest = stack.revisions.first();
+        let newest_content =
+            newest.and_then(|newest| content::load(view, &stack.name, newest).ok());
+
+        let payload_ids = match (payloads, &newest_content) {
+            (RevisionPayloads::OfNewestOr(_), Some(earlier)) => earlier.payload_ids.clone(),
+            (RevisionPayloads::OfNewestOr(sent) | RevisionPayloads::Sent(sent), _) => sent,
+        };
+        let services = take_revision_services(&mut self.plan, running);
+        let content = StackContent { services, payload_ids };
+
+        let has_revision_of_running =
+            newest_content.as_ref().is_some_and(|old| !is_redeployed(view, stack, old));
+        if !running.is_empty() && !has_revision_of_running {
+            self.adopt(running, random)?;
+        }
+        self.set_kind_and_content(newest.zip(newest_content.as_ref()), &content, random)
     }
 
     /// Fails if the revision has too many services, or too large a record of restrictions.
