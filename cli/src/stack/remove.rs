@@ -38,8 +38,12 @@ pub(super) enum TaskWait {
 }
 
 /// Removes stacks: first the services of all stacks, then their secrets and configs, then their networks, because a
-/// service of one stack can use the objects of another. Nothing is removed unless the operator may remove everything.
-/// After that check, an object that cannot be removed does not stop the rest.
+/// service of one stack can use the objects of another. `wait` says whether the tasks must stop before the networks
+/// are removed.
+///
+/// Fails without removing anything if the user lacks the permission for any part. After that check, an object that
+/// cannot be removed does not stop the rest: such errors are returned together at the end. A stack without objects is
+/// reported, and is no error.
 pub(super) async fn remove(
     client: &mut Client,
     stacks: &[String],
@@ -48,13 +52,15 @@ pub(super) async fn remove(
     rights::check_removal(client, stacks).await?;
 
     let mut removal = StackRemoval {
+        // Each stack counts as empty until one of its objects is found.
         empty_stacks: stacks.iter().map(String::as_str).collect(),
         removed_services: Vec::new(),
         errors: Vec::new(),
     };
 
     for stack in stacks {
-        // The stack's revisions are deleted first, so that no rollout creates the removed services again.
+        // `forget` deletes the stack's revisions, which are its stored deployments. That comes first, because the
+        // leader would otherwise go on with an unfinished deployment, and create the removed services again.
         let answer = client.stacks.forget(ForgetStackRequest { name: stack.clone() }).await;
         answer.map(drop).or_else(ignore_lack_of_revisions)?;
         removal.remove_services(client, stack).await?;

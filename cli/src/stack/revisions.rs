@@ -98,7 +98,9 @@ fn change_since_revision(difference: &ServiceDifference) -> ObjectChange {
     ObjectChange::of_service(difference.deployed.as_ref(), difference.running.as_ref())
 }
 
-/// Shows a revision of a stack, by default the newest, and how the running services differ from it.
+/// Prints the revision (stored deployment) `number` of the stack `name`, or the newest if `number` is `None`, and how
+/// the running services differ from it. For the newest revision, it also prints the services that are not deployed
+/// yet, and the warnings of the rollout.
 pub(super) async fn inspect(
     client: &mut Client,
     name: &str,
@@ -110,9 +112,10 @@ pub(super) async fn inspect(
     let differences: Vec<_> = answer.differences.iter().map(change_since_revision).collect();
 
     let newest = stack.revisions.first().cloned().unwrap_or_default();
-    let named = stack.revisions.iter().find(|revision| Some(revision.number) == number);
-    let revision = named.unwrap_or(&newest);
-    // The steps and findings of a stack belong to its newest revision.
+    let requested = stack.revisions.iter().find(|revision| Some(revision.number) == number);
+    let revision = requested.unwrap_or(&newest);
+
+    // The leader keeps the progress and the warnings only of the last rollout, which deploys the newest revision.
     let is_newest = revision.number == newest.number;
     let pending = if is_newest { pending_services(&stack.steps) } else { Vec::new() };
     let findings = if is_newest { stack.findings.as_slice() } else { &[] };
@@ -187,7 +190,12 @@ fn difference_lines(differences: &[ObjectChange]) -> Page {
     lines
 }
 
-/// Returns a stack to an earlier revision, by default the last good one before the newest.
+/// Returns the stack `name` to its earlier revision (stored deployment) `number`, follows the rollout, and prints
+/// what has changed. Without a `number`, the leader chooses the last good revision before the newest. With
+/// `--dry-run`, it only prints the changes.
+///
+/// `acceptance` has the risks that the user has accepted, such as leaving data behind. Fails if the leader refuses
+/// the rollback, or if the rollout fails.
 pub(super) async fn roll_back(
     client: &mut Client,
     name: &str,
@@ -198,14 +206,15 @@ pub(super) async fn roll_back(
     let stored = read_revision(client, name, number).await?;
     objects::check_leader_release(&stored)?;
 
-    // The leader issues a ticket with every read. The ticket's ID becomes the ID of the new revision.
+    // A rollback is stored as a new revision. The leader has chosen its ID in advance, and has sent it in the `ticket`
+    // of the answer above. The request hands that ticket back.
     let ticket = stored.ticket.unwrap_or_default();
     let id = ticket.id.clone();
     let mut view = RolloutView::new(name, manner, OnFailure::Stop);
 
-    // A dry run always comes first, to learn which revision the leader restores and which services change. Revision
-    // 0 leaves the choice to the leader.
-    let dry_run = RollbackStackRequest {
+    // Ask for a preview first, to learn which revision the leader restores and which services change. Revision 0
+    // leaves the choice to the leader.
+    let preview = RollbackStackRequest {
         name: name.to_owned(),
         ticket: Some(ticket),
         options: Some(RolloutOptions { wait: view.wait.into(), ..Default::default() }),
@@ -213,11 +222,11 @@ pub(super) async fn roll_back(
         leaving_services: acceptance.service_names(name),
         accepted: acceptance.harms.codes.clone(),
     };
-    let answer = Box::pin(client.plan_change(Change::Rollback(dry_run.clone()))).await?;
+    let answer = Box::pin(client.plan_change(Change::Rollback(preview.clone()))).await?;
     let planned = answer.stack.unwrap_or_default();
     // The planned revision is the newest one, and records which revision it restores.
-    let target = planned.revisions.first().map(|rollback| rollback.restores);
-    let differences = read_revision(client, name, target).await?.differences;
+    let restored_number = planned.revisions.first().map(|rollback| rollback.restores);
+    let differences = read_revision(client, name, restored_number).await?.differences;
 
     let change = |step: &RolloutStep| rollback_change(step, &differences).with_cause(step.cause());
     let report = Report {
@@ -228,8 +237,9 @@ pub(super) async fn roll_back(
 
     let mut outcome = Ok(());
     if !manner.dry_run {
-        let revision = target.unwrap_or_default();
-        let request = Change::Rollback(RollbackStackRequest { revision, ..dry_run });
+        // Name the previewed revision, so that the leader cannot choose another one than the report shows.
+        let revision = restored_number.unwrap_or_default();
+        let request = Change::Rollback(RollbackStackRequest { revision, ..preview });
         let call =
             async |client: &mut Client| Ok(Box::pin(client.submit_change(request.clone())).await?);
         let stack = client.until_answered(call).await?.stack.unwrap_or_default();

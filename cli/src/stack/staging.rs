@@ -52,7 +52,7 @@ pub(super) async fn stage(
     options: &DeployOptions,
 ) -> Result<StagedServices, Error> {
     let mut report = Report::default();
-    let specs = Box::pin(write_inputs(client, stack, options, &mut report)).await;
+    let specs = Box::pin(check_and_upload(client, stack, options, &mut report)).await;
 
     let file_changes = print_all_but_file_changes(report);
     Ok(StagedServices { specs: specs?, file_changes })
@@ -67,7 +67,7 @@ pub(super) async fn rehearse(
     options.manner.dry_run = true;
 
     let mut report = Report::default();
-    let outcome = Box::pin(write_inputs(client, stack, &options, &mut report)).await;
+    let outcome = Box::pin(check_and_upload(client, stack, &options, &mut report)).await;
     if outcome.is_err() {
         print_all_but_file_changes(report);
     }
@@ -88,7 +88,12 @@ fn is_shown(finding: &Finding) -> bool {
     SHOWN_CODES.iter().any(|code| finding.code == code.name())
 }
 
-async fn write_inputs(
+/// Has the leader check the services of `stack` as for `up`, and puts what their containers need into the cluster:
+/// images, folders, networks, secrets and configs. It creates and changes no service, and a dry run only checks.
+///
+/// Returns the specs of the services without their ports, routes and schedules, which stay with the deployed
+/// services. Warnings are added to `report`, also if a check fails.
+async fn check_and_upload(
     client: &mut Client,
     mut stack: Stack,
     options: &DeployOptions,
@@ -99,11 +104,13 @@ async fn write_inputs(
     }
     stack.drop_unused_payloads();
 
+    // For a service whose image the user has pulled, look the tag up again, as with `pull_policy: always`.
     if options.image_resolution() != ImageResolution::Never {
         let pulled = project::PulledServices::load_if_any(client, &stack.name).await?;
         stack.pulled_always.extend(pulled.names);
     }
 
+    // Read what is deployed. Fail if the leader is of an earlier release, or hides the values in specs from this user.
     let stored = objects::stored_stack(client, &stack.name).await?;
     objects::check_leader_release(&stored)?;
     client.check_reads_values().await?;
@@ -117,6 +124,7 @@ async fn write_inputs(
         ticket: stored.ticket,
         restrictions: stored.restrictions,
         facts: Some(prepared.facts.clone()),
+        // No service is deployed here, so a risk that arises only from deploying one is no reason to refuse.
         accepted: harm::names(&HARMS_OF_DEPLOYED_SERVICES),
         ..Default::default()
     };

@@ -62,8 +62,12 @@ async fn plan_writes(
     plan_request(request, &cluster).map_err(Error::Failed)
 }
 
-/// Plans a deployment in the client, for a cluster that stores no revisions. It runs the leader's checks in the leader's
-/// order, except for those that need a revision or a project. Fails with the reason if a check refuses the deployment.
+/// Plans a deployment in the client, and returns its steps and warnings. The leader normally does that, but not for a
+/// stack that gets no revision (stored deployment), as under Docker. This runs the leader's checks in the leader's
+/// order, except for those that need a revision or a project.
+///
+/// Fails with a message for the user if two services would write to the same data, if another stack has a needed
+/// route, or if a check finds a harm: a risk, such as leaving data behind, that the request does not accept.
 fn plan_request(
     mut request: DeployStackRequest,
     cluster: &ClusterFacts<'_>,
@@ -74,27 +78,29 @@ fn plan_request(
 
     let mut findings = writers::check(&request, cluster)?;
     findings.extend(database_ports::newly_opened(&request, cluster));
-    // Taking a route from another stack needs a revision, so this call either fails or finds nothing.
+    // Fail if another stack has a needed route. Without a revision no route can be taken over, so the list is empty.
     routes::takeovers(&request, cluster)?;
+    // This changes specs: where only one task may write to some data, the old task stops before the new one starts.
     findings.extend(writers::keep_single_writers(&mut request.services, cluster));
 
     let wanted = Vec::from_iter(wanted_specs(&request));
-    let staying = &request.inactive_services;
+    let inactive = &request.inactive_services;
     findings.extend(unset_variables::emptied_values(&wanted, &facts.unset_variables, cluster));
     findings.extend(harms_of_specs(&wanted, &data_facts, cluster));
-    findings.extend(data::left_without_record(&wanted, staying, &data_facts, running));
+    findings.extend(data::left_without_record(&wanted, inactive, &data_facts, running));
 
     let pruning = Pruning::of_request(&request);
     let planner = Planner::new(request.services);
     let steps = planned_steps(&planner, running, &pruning, &BTreeMap::new());
     findings.extend(routes::handovers(&steps, &planner, running));
-    // Only a revision could show that the deployment undoes a manual change.
+    // Without a revision to compare with, a manual change such as `service update` cannot be detected.
+    let no_undone_change = |_: &str| None;
     findings.extend(consequences::of_steps(
         &steps,
         &planner,
         cluster,
         Occasion::Deployment,
-        |_| None,
+        no_undone_change,
     ));
 
     harm::check(&findings, &request.accepted).map_err(|refusal| refusal.to_string())?;

@@ -97,8 +97,14 @@ pub fn slots(seen: &ServiceSnapshot) -> Vec<Slot> {
     instances.iter().zip(1..).filter_map(|(instance, position)| slot(instance, position)).collect()
 }
 
-/// Evaluates a snapshot and the tasks that have ended during the wait.
+/// Judges from one poll (`seen`) whether a service has reached its desired state. `ends` has the tasks that have
+/// ended since the client began to wait. An *instance* is one replica: a slot, or a node of a global service.
+///
+/// Returns the first verdict that applies: `Failed` if tasks keep crashing; `Completed` for a finished job; `Running`
+/// if exactly the desired tasks are done and no old one is still stopping; `Stuck` or `Failed` if a task is blocked;
+/// otherwise `Progressing`.
 pub(super) fn evaluate(seen: &ServiceSnapshot, ends: &TaskExits) -> Verdict {
+    // Ignore the instances that are being removed, as after scaling down.
     let mut instances = seen.instances();
     instances.retain(|_, tasks| !tasks.iter().all(|task| is_to_go(task)));
     if let Some(why) = repeated_failure(seen, &instances, ends) {
@@ -111,14 +117,15 @@ pub(super) fn evaluate(seen: &ServiceSnapshot, ends: &TaskExits) -> Verdict {
     let done: BTreeSet<_> =
         tasks.iter().filter(|task| ends.is_done(seen, task)).map(|task| task.id.clone()).collect();
     let are_all_done = done.len() as u64 == desired;
-    if are_all_done && is_job(&seen.service) && !done.is_empty() {
+    let has_job_completed_a_task = is_job(&seen.service) && !done.is_empty();
+    if are_all_done && has_job_completed_a_task {
         return Verdict::Completed;
     }
 
     // A further task that should run, such as one of the old version, means that the service still changes.
     let wanted_or_done = tasks.iter().filter(|task| is_wanted(task) || done.contains(&task.id));
     if are_all_done && wanted_or_done.count() as u64 == desired {
-        return leaving(seen).unwrap_or(Verdict::Running(done));
+        return stuck_on_stopping_task(seen).unwrap_or(Verdict::Running(done));
     }
 
     let blocked = unplaced_task(seen, &instances)
@@ -204,7 +211,9 @@ fn newest<'i, 's>(instances: &'i Instances<'s>) -> impl Iterator<Item = (&'i Ins
     instances.iter().filter_map(|(instance, tasks)| Some((instance, *tasks.first()?)))
 }
 
-/// Returns the status to show: how many tasks are done, and what the first of the others does.
+/// Returns the status line of a service that is still changing. It starts with how many of the `desired` tasks are
+/// `done`. If a task should run and is not done, it goes on with the state of the first such task, what it waits for,
+/// and how its predecessors have ended.
 fn progress(
     seen: &ServiceSnapshot,
     instances: &Instances<'_>,
@@ -219,14 +228,14 @@ fn progress(
     let _ = write!(text, ", task {} {instance} is {}", task.id, state(task).as_str_name());
 
     // With these obstacles, the error of the task says what it waits for.
-    let explained = [
+    let self_explaining_obstacles = [
         ObstacleKind::Preparation,
         ObstacleKind::HealthCheck,
         ObstacleKind::BetweenStarts,
         ObstacleKind::Restarted,
         ObstacleKind::Stopping,
     ];
-    if explained.into_iter().any(|kind| seen.condition(task).is_held_by(kind)) {
+    if self_explaining_obstacles.into_iter().any(|kind| seen.condition(task).is_held_by(kind)) {
         let _ = write!(text, " ({})", error(task));
     }
     if is_running(task) && !seen.up_to_date.contains(&task.id) {
@@ -260,7 +269,7 @@ fn counts(seen: &ServiceSnapshot, done: usize, desired: u64) -> String {
 }
 
 /// Returns `Stuck` if a task should stop and still runs. A lost task is ignored, because its stop will not be reported.
-fn leaving(seen: &ServiceSnapshot) -> Option<Verdict> {
+fn stuck_on_stopping_task(seen: &ServiceSnapshot) -> Option<Verdict> {
     let task = seen.leaving().find(|task| seen.condition(task) != TaskCondition::Lost)?;
     let instance = Instance::of(task, is_global(&seen.service));
 
@@ -319,7 +328,12 @@ fn unreplaced_task(
     })
 }
 
-/// Returns `Stuck` if a task should serve, and its node is down, a route does not reach it, or it is unhealthy.
+/// Looks at the newest task of each replica, and returns `Stuck` for the first that should run but cannot serve: its
+/// node is down, an HTTP route does not reach its container, or it fails its health checks. The verdict's `patience`
+/// is how long that may last before the wait fails. Returns `None` if there is no such task.
+///
+/// The task of a job on a node that is down does not count. Routes and health count only for tasks with the current
+/// spec.
 fn unavailable_task(seen: &ServiceSnapshot, instances: &Instances<'_>) -> Option<Verdict> {
     for (instance, task) in newest(instances).filter(|(_, task)| is_wanted(task)) {
         let id = &task.id;
@@ -333,8 +347,9 @@ fn unavailable_task(seen: &ServiceSnapshot, instances: &Instances<'_>) -> Option
             });
         }
 
-        // An outdated task is about to be replaced, perhaps by the correction of its route.
-        if condition.is_held_by(ObstacleKind::Route) && seen.up_to_date.contains(id) {
+        // A task with an older spec is about to be replaced, and the new spec may correct its route or its health.
+        let has_current_spec = seen.up_to_date.contains(id);
+        if condition.is_held_by(ObstacleKind::Route) && has_current_spec {
             return Some(Verdict::Stuck {
                 obstacle: Blocker::WrongTarget(id.clone()),
                 why: format!("task {id} {instance}: {}", error(task)),
@@ -342,7 +357,7 @@ fn unavailable_task(seen: &ServiceSnapshot, instances: &Instances<'_>) -> Option
             });
         }
 
-        if condition.is_held_by(ObstacleKind::Unhealthy) && seen.up_to_date.contains(id) {
+        if condition.is_held_by(ObstacleKind::Unhealthy) && has_current_spec {
             // A container that was healthy may recover. One that never was has already had its time to start.
             let patience = if has_turned_unhealthy(task) { RECOVERY_TIMEOUT } else { WAIT_TIMEOUT };
             return Some(Verdict::Stuck {

@@ -61,10 +61,16 @@ impl FirstStart {
         Self { tracker, unstarted: None, held_since: BTreeMap::new() }
     }
 
-    /// Records one poll, and says whether the first containers of the service have started.
+    /// Records one poll of the service (`seen`), and says whether the first containers of its new spec have started,
+    /// which is all that `up --detach` waits for. A container that has started and then exited counts as started, and
+    /// so does a service that needs no container now. See [`StartProgress`] for the other answers.
+    ///
     /// `now` is the time since the start of the wait.
     pub fn update(&mut self, seen: &ServiceSnapshot, now: Duration) -> StartProgress {
-        let step = self.tracker.update(seen, now);
+        // The tracker judges the stricter wait, in which all tasks must stay up. Its answer is the fallback below.
+        let full_wait = self.tracker.update(seen, now);
+
+        // After scaling down, give the manager time to choose the replicas that it removes.
         if has_surplus_replicas(seen) && now < WAIT_TIMEOUT {
             return StartProgress::Pending("removing replicas".to_owned());
         }
@@ -72,14 +78,14 @@ impl FirstStart {
             return StartProgress::Started;
         }
 
-        // After a rollback, the tasks of the old version are up to date again.
-        if let Step::Failed(why) = &step
+        // A rollback makes the old spec the current one again. Fail now, or its tasks would count as started below.
+        if let Step::Failed(why) = &full_wait
             && is_rollback(&seen.service)
         {
             return StartProgress::Failed(why.clone());
         }
 
-        // This precedes the verdict of the tracker, for which the exit of a program is a failure too.
+        // Check the starts first: a program that has started and exited fails the full wait, but satisfies this one.
         self.record_starts(seen);
         let have_all_started = self.unstarted.as_ref().is_some_and(BTreeSet::is_empty);
         if have_all_started {
@@ -89,7 +95,7 @@ impl FirstStart {
             return verdict;
         }
 
-        match step {
+        match full_wait {
             Step::Done => StartProgress::Started,
             // The failure concerns a container that has already started, and the others can still start.
             Step::Failed(status) if self.are_all_on_their_way(seen) => {

@@ -56,7 +56,7 @@ impl ProgressTracker {
     /// Decides from the latest snapshot of a service whether the wait for it succeeds, fails or goes on. `now` is the time
     /// since the start of the wait.
     pub fn update(&mut self, seen: &ServiceSnapshot, now: Duration) -> Step {
-        self.ends.count(seen);
+        self.ends.record_poll(seen);
         // This comes first, because the updater takes a quick exit for a failure.
         if self.ends.have_all_completed(seen) {
             return Step::Done;
@@ -159,19 +159,24 @@ impl ProgressTracker {
         )
     }
 
-    /// Handles a poll in which exactly the desired `tasks` run, which can be none. The wait succeeds once the same tasks
-    /// have run for [`STABLE_PERIOD`].
+    /// Handles a poll in which exactly the desired `tasks` (their IDs) run, which can be none. `now` is the time
+    /// since the start of the wait.
+    ///
+    /// Returns `Done` once the same tasks have run for [`STABLE_PERIOD`], or at once if the service is meant to have
+    /// none. Returns `Failed` if, after that period, all tasks have ended or a job has not completed anywhere.
+    /// Returns `Wait` until then, and as long as the manager reports an update in progress.
     fn await_stability(
         &mut self,
         seen: &ServiceSnapshot,
         tasks: BTreeSet<String>,
         now: Duration,
     ) -> Step {
+        // `self.up` has the tasks that ran at the last poll, and since when. Any change among them restarts the clock.
         let since = match self.up.take() {
             Some((before, since)) if before == tasks => since,
             Some(_) | None => now,
         };
-        let count = tasks.len();
+        let running_count = tasks.len();
         self.up = Some((tasks, since));
 
         if let Some(message) = update::in_progress(&seen.service) {
@@ -180,17 +185,18 @@ impl ProgressTracker {
 
         // A global service whose tasks have all failed can look like one that needs none.
         let has_failures = seen.tasks.iter().any(|task| self.ends.is_unexpected(seen, task));
-        let has_lost_all =
-            count == 0 && is_global(&seen.service) && seen.desired > 0 && has_failures;
-        if has_lost_all || !seen.is_up() {
+        let have_all_global_tasks_failed =
+            running_count == 0 && is_global(&seen.service) && seen.desired > 0 && has_failures;
+        if have_all_global_tasks_failed || !seen.is_up() {
             let why = format!("0 of {} tasks run: they have ended, and none follows", seen.desired);
             return wait_or_fail(why, now.saturating_sub(since), STABLE_PERIOD);
         }
 
-        // A global service that was just created has no tasks yet.
-        let needs_no_tasks = count == 0 && !is_global(&seen.service);
+        // Zero tasks are the goal of a service that is scaled to 0. A global service may just not have got its tasks
+        // yet, so it waits for the whole period.
+        let needs_no_tasks = running_count == 0 && !is_global(&seen.service);
         let is_stable = now.saturating_sub(since) >= STABLE_PERIOD;
-        // A job whose tasks complete has the verdict `Completed`, so a job that stays here has found no node.
+        // This function is not called for a job that has completed. So a job that is still here has found no node.
         if is_stable && !needs_no_tasks && is_job(&seen.service) {
             return Step::Failed("the job has not completed on any node".to_owned());
         }
@@ -198,9 +204,9 @@ impl ProgressTracker {
             return Step::Done;
         }
 
-        Step::Wait(match count {
+        Step::Wait(match running_count {
             0 => "no suitable node so far".to_owned(),
-            _ => format!("all {count} tasks running, verifying that they are stable"),
+            _ => format!("all {running_count} tasks running, verifying that they are stable"),
         })
     }
 }

@@ -110,17 +110,22 @@ impl TaskExits {
         completed.map(|task| task.id.clone()).collect()
     }
 
-    /// Records a poll, and counts the tasks that have ended since the last poll. A running task that has disappeared
-    /// counts as well: the manager has deleted it between two polls. Tasks that should be deleted do
-    /// not count, nor do those that were asked to stop before they ended: an update replaces them.
-    pub(super) fn count(&mut self, seen: &ServiceSnapshot) {
+    /// Remembers the tasks of one poll (`seen`), and adds those that have failed since the last poll to the count of
+    /// their replica, so that the caller can detect a crash loop. A new version of the service's spec resets the
+    /// counts.
+    ///
+    /// A running task that has disappeared counts as failed: the manager has deleted it between two polls. A task
+    /// does not count if it has an older spec, ended before the wait began, is marked for deletion, or was stopped by
+    /// the cluster.
+    pub(super) fn record_poll(&mut self, seen: &ServiceSnapshot) {
         let version = seen.service.spec_version.map(|version| version.index);
         let is_same_version = self.version == version;
         if !is_same_version {
             self.version = version;
             self.instances.clear();
         }
-        // A rollback before the first poll has undone the written version, so its ended tasks do not count.
+        // Tasks of the spec version that the command has just `written` count even if they ended before the first
+        // poll. If the manager has already rolled that version back, they no longer matter.
         if !self.has_polled && is_rollback(&seen.service) {
             self.written = None;
         }
@@ -128,8 +133,10 @@ impl TaskExits {
         let last_poll = std::mem::take(&mut self.tasks);
         for task in &seen.tasks {
             let previous = last_poll.get(&task.id);
-            let mut record = self.known(task, seen, previous.filter(|_| is_same_version));
+            let previous_of_same_version = if is_same_version { previous } else { None };
+            let mut record = self.known(task, seen, previous_of_same_version);
             if let Some(previous) = previous {
+                // Only the first poll can tell that a task ended before the wait, so later polls keep its answer.
                 record.is_past = previous.is_past;
             }
 

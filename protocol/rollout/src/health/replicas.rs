@@ -26,33 +26,36 @@ pub enum ReplicaCondition<'t> {
 }
 
 impl<'t> ReplicaCondition<'t> {
-    /// Judges a replica by all of its tasks. The tasks that should run decide, and otherwise the newest ended one.
+    /// Returns the condition of one replica (a slot, or a node of a global service) from all of its tasks, old and
+    /// new. The tasks that should run decide. If none of them is alive, the result depends on how the newest task has
+    /// ended, and on whether a replacement waits to start.
     fn of(tasks: Vec<&'t Task>) -> Self {
         // A delayed task is a replacement that the manager does not let start yet.
-        let (delayed, undelayed): (Vec<_>, Vec<_>) =
+        let (delayed, undelayed): (Vec<&Task>, Vec<&Task>) =
             tasks.into_iter().partition(|task| task.desired_state() < TaskState::Running);
 
-        let mut wanted =
-            undelayed.iter().filter(|task| is_wanted(task)).map(|task| TaskCondition::of(task));
-        if wanted.clone().any(TaskCondition::is_serving) {
+        let wanted = Vec::from_iter(undelayed.iter().copied().filter(|task| is_wanted(task)));
+        if wanted.iter().any(|task| TaskCondition::of(task).is_serving()) {
             return Self::Serving;
         }
-        if let Some(stopped) =
-            undelayed.iter().find(|task| is_wanted(task) && task.is_stopped_outside())
-        {
+        // An operator has stopped the container without the cluster, as with `docker stop`.
+        if let Some(stopped) = wanted.iter().copied().find(|task| task.is_stopped_outside()) {
             return Self::Ended(&stopped.id);
         }
-        if wanted.clone().any(|condition| condition.is_held_by(ObstacleKind::BetweenStarts)) {
+        // The container has exited, and its node will start it again within the same task.
+        if wanted.iter().any(|task| TaskCondition::of(task).is_held_by(ObstacleKind::BetweenStarts))
+        {
             return Self::Restarting;
         }
-        if wanted.any(|condition| !condition.has_ended()) {
+        if wanted.iter().any(|task| !TaskCondition::of(task).has_ended()) {
             return Self::Starting;
         }
 
         // No task runs or starts now. `created` sorts the newest task first.
         let newest = undelayed.into_iter().min_by_key(|task| created(task));
         let has_successor = !delayed.is_empty();
-        match newest.filter(|task| TaskCondition::of(task).has_ended_by_itself()) {
+        let ended_by_itself = newest.filter(|task| TaskCondition::of(task).has_ended_by_itself());
+        match ended_by_itself {
             Some(_) if has_successor => Self::Restarting,
             Some(ended) => Self::Ended(&ended.id),
             None if has_successor => Self::Starting,

@@ -143,7 +143,8 @@ impl ServiceHealth {
         condition_of_update(service).map(|condition| Self::describe(condition, service))
     }
 
-    /// Returns the severity and the label that users see for a condition. After a job's run, the label is its state.
+    /// Returns the severity and the label, such as `degraded`, that users see for a condition. For a job whose last
+    /// run has failed or ended, the label is the state of that run, which is read from `service`.
     fn describe(condition: ServiceCondition, service: &ServiceSummary) -> Self {
         let last_run = service.runs.as_ref().and_then(|runs| runs.results.first());
         let state_of_run = last_run.map_or("", JobRun::state);

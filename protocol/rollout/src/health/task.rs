@@ -99,8 +99,11 @@ impl<'t> TaskCondition<'t> {
         Self::Unready(Obstacle { kind, message })
     }
 
-    /// Returns the condition of a task from its status alone: its state, its error `message`, and the `reason` for that
-    /// error. A status does not show that a task is unhealthy or being stopped.
+    /// Returns the condition of a task from its status alone: its `state`, its error `message` (empty without an
+    /// error), and the typed `reason` for that error. For a task that has ended, only the state counts.
+    ///
+    /// These three do not show that a task is unhealthy or that its node is stopping it. [`Self::of`] checks that
+    /// too.
     pub fn of_status(state: TaskState, message: &'t str, reason: StatusReason) -> Self {
         let waiting = |kind| Self::Waiting(Obstacle { kind, message });
 
@@ -110,7 +113,7 @@ impl<'t> TaskCondition<'t> {
             TaskState::Failed | TaskState::Rejected => return Self::Failed,
             TaskState::Shutdown | TaskState::Remove | TaskState::Orphaned => return Self::Stopped,
 
-            // Without an obstacle, the error of a running task is only a remark.
+            // A running task serves even if it has an error message, unless the reason below says otherwise.
             TaskState::Running => Self::Serving,
             _ if message.is_empty() => Self::Starting,
             TaskState::New | TaskState::Pending => waiting(ObstacleKind::Placement),
@@ -121,6 +124,7 @@ impl<'t> TaskCondition<'t> {
             | TaskState::Starting => waiting(ObstacleKind::Preparation),
         };
 
+        // A task reaches RUNNING only after it has passed the checks of its start, such as its first health check.
         let has_been_ready = state == TaskState::Running;
         let unready = |kind| Self::unready(kind, message);
 
@@ -129,6 +133,7 @@ impl<'t> TaskCondition<'t> {
             StatusReason::Restarted => unready(ObstacleKind::Restarted),
             StatusReason::DeadContainer => unready(ObstacleKind::DeadContainer),
             StatusReason::WrongTarget => unready(ObstacleKind::Route),
+            // A closed port is normal while a program starts. Later it means that a route leads nowhere.
             StatusReason::NoListener if has_been_ready => unready(ObstacleKind::Route),
             StatusReason::NoListener => unready(ObstacleKind::NoListener),
             StatusReason::HealthCheck if !has_been_ready => unready(ObstacleKind::HealthCheck),

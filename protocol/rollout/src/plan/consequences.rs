@@ -23,8 +23,12 @@ pub enum Occasion {
     Rollback,
 }
 
-/// Returns the consequences of all steps of a plan. `undone_change` names what the plan undoes in a service, which
-/// only the leader knows.
+/// Returns warnings about what the `steps` of a deployment or rollback take away from deployed services: their
+/// replicas, every node that suits them, or the restrictions of their routes. For a rollback, it also names the
+/// services that stop and the hosts that lose their routes.
+///
+/// `planner` has the new specs, and `cluster` the deployed ones. `undone_change` gets the name of a service, and
+/// returns a warning if the plan reverts a manual change of it.
 pub fn of_steps(
     steps: &[RolloutStep],
     planner: &Planner,
@@ -33,10 +37,12 @@ pub fn of_steps(
     undone_change: impl Fn(&str) -> Option<Finding>,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut after = Vec::from_iter(planner.specs());
+    let mut specs_after = Vec::from_iter(planner.specs());
 
     for step in steps {
+        // A new service has nothing to lose.
         let Some(deployed) = cluster.deployed_spec(&step.name) else { continue };
+        let has_replacement = !step.successor.is_empty();
 
         if let Some(wanted) = planner.spec(&step.name) {
             findings.extend(scaled_to_zero(deployed, wanted));
@@ -45,19 +51,19 @@ pub fn of_steps(
             findings.extend(undone_change(&step.name));
         } else if step.action() == Action::Leave {
             // The plan has no spec for the service, and leaves it running as it is.
-            after.push(deployed);
-        } else if occasion == Occasion::Rollback && step.successor.is_empty() {
-            // The service is removed without a replacement. In a deployment, the user has asked for that.
+            specs_after.push(deployed);
+        } else if occasion == Occasion::Rollback && !has_replacement {
+            // The service is removed. Only a rollback warns of that: in a deployment, the user has asked for it.
             let statement = "stops, because the restored revision does not have it";
             let finding = FindingCode::ServiceStops.of_service(&step.name, statement);
             findings.push(finding.with_remedy("to bring it back, deploy its compose file"));
         }
     }
 
-    let before = Vec::from_iter(cluster.deployed_specs());
-    findings.extend(lifted_restrictions(&before, &after, occasion));
+    let specs_before = Vec::from_iter(cluster.deployed_specs());
+    findings.extend(lifted_restrictions(&specs_before, &specs_after, occasion));
     if occasion == Occasion::Rollback {
-        findings.extend(unserved_hosts(&before, &after));
+        findings.extend(unserved_hosts(&specs_before, &specs_after));
     }
     findings
 }

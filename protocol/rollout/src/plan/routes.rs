@@ -19,15 +19,21 @@ pub struct RouteTakeover<'s> {
     pub taker: &'s ServiceSpec,
 }
 
-/// Returns the routes that a deployment needs from other stacks. Fails if it may not or cannot take one.
+/// Returns the HTTP routes (a host and a path) that a service of the deployment (the taker) wants, and that a service
+/// of another stack (the holder) has now. Returns none for the request of an older client.
+///
+/// Fails with a message for the user if there is such a route and it cannot be taken over: `--take-routes` is
+/// missing, the stack gets no revision, or the taker has no replicas.
 pub fn takeovers<'s>(
     request: &'s DeployStackRequest,
     cluster: &ClusterFacts<'s>,
 ) -> Result<Vec<RouteTakeover<'s>>, String> {
-    // An older client sends no facts, so it cannot ask for a takeover. The later write of its service fails instead.
+    // `--take-routes` travels in `facts`, which an older client does not send. If its service needs a route of another
+    // stack, the manager refuses that service later, when it is written.
     let Some(facts) = &request.facts else { return Ok(Vec::new()) };
 
     let wanted_names = BTreeSet::from_iter(wanted_specs(request).map(ServiceSpec::name));
+    // `cluster.specs` has the services of all stacks, and `cluster.running` only those of this one.
     let is_foreign = |spec: &&ServiceSpec| {
         !cluster.running.contains_key(spec.name()) && !wanted_names.contains(spec.name())
     };

@@ -97,16 +97,22 @@ fn path_of_key(key: &str, folder: &Path) -> Option<PathBuf> {
     Some(base.join(key.trim_start_matches("../")))
 }
 
-/// Returns a harm for each relative source whose data belongs to another folder of this machine, and to which a service
-/// of the `request` can write. The request has the service of the run and the dependencies that the run uses.
+/// Checks whether `swarmctl run` in one checkout of a project would write to the live data of another checkout on
+/// this machine. For example, `./data` in `/tmp/clone` stands for `/srv/shop/data` if the project was deployed from
+/// `/srv/shop`. Returns a harm, which is a finding that stops the command unless the user accepts it, for each such
+/// path.
+///
+/// `request` has the service to run and the dependencies that it uses. `places` says where the project keeps the data
+/// of each relative path. Returns nothing if the request describes no checkout, or if `role` says that the project is
+/// deployed from this one, because the live data is then its own.
 pub fn writes_of_other_checkout(
     request: &PrepareRequest,
     places: &BTreeMap<String, MountPlace>,
     role: &CheckoutRole,
 ) -> Vec<Finding> {
     let Some(checkout) = &request.checkout else { return Vec::new() };
-    if matches!(role, CheckoutRole::Last | CheckoutRole::Next) || injected_bug!(CloneWritesLiveData)
-    {
+    let is_deploying_checkout = matches!(role, CheckoutRole::Last | CheckoutRole::Next);
+    if is_deploying_checkout || injected_bug!(CloneWritesLiveData) {
         return Vec::new();
     }
 
@@ -117,10 +123,12 @@ pub fn writes_of_other_checkout(
     for mount in written {
         let path = Path::new(&mount.source);
         let Some(source) = RecordedSource::around(path, Path::new(&checkout.folder), places) else {
+            // The project keeps no data for this path.
             continue;
         };
 
-        // Several checkouts may have a link to the same data, which Compose shares too.
+        // If the path is the live data itself, or a symbolic link to it, the user expects to write there. Docker Compose
+        // would do so too.
         let described = checkout.sources.get(&mount.source);
         let resolved = described.map_or(path, |described| Path::new(&described.resolved_path));
         if source.is_at(&checkout.node_id, path) || source.is_at(&checkout.node_id, resolved) {

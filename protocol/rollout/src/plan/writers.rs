@@ -62,8 +62,11 @@ pub fn keep_one_writer_on_file_server(
     Some(FindingCode::Singleton.about(name, format!("service {name}: {notice}")))
 }
 
-/// Fails if a deployed service and its replacement would write to the same data at once. Otherwise returns findings
-/// about the services outside the compose files whose data the stack begins to share.
+/// Checks that a deployment does not give a volume or folder a second writer by accident, as when `db` is renamed to
+/// `postgres` and the old service keeps running.
+///
+/// Fails with a message for the user if a deployed service and its replacement would write to the same data at once.
+/// An unrelated service may share data on purpose, so that case only gives the returned warnings.
 pub fn check(
     request: &DeployStackRequest,
     cluster: &ClusterFacts<'_>,
@@ -76,12 +79,15 @@ pub fn check(
     for service in &request.services {
         let Some(spec) = &service.spec else { continue };
         change.wanted.insert(spec.name(), spec);
-        if !service.depends_on.is_empty() {
+        // Such a service is updated only after its dependencies, and writes to its old data until then.
+        let waits_for_dependencies = !service.depends_on.is_empty();
+        if waits_for_dependencies {
             change.delayed.insert(spec.name());
         }
     }
 
-    // An orphan is a service of this stack that the files no longer have. It keeps writing unless it is pruned.
+    // An orphan is a service of this stack that the files no longer have. It keeps writing unless the deployment
+    // removes it (`prune`).
     let is_orphan = |spec: &&ServiceSpec| {
         let name = spec.name();
         let is_in_files = change.wanted.contains_key(name) || change.inactive.contains(name);

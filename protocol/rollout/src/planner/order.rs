@@ -81,11 +81,16 @@ impl Planner {
         self.due_in_turns(steps, wait, has_reached, |_| MemberState::Unready)
     }
 
-    /// Returns the writes that need not wait any longer, in their order. A step waits for its turn in its group (see
-    /// [`MemberState::waits_for`]), its dependencies, the service that replaces it, and the holders of its ports.
+    /// Returns the writes to services that a rollout can make now, in their order; none if all must wait. Each of the
+    /// `steps` creates, updates or removes one service. An unfinished step waits for:
     ///
-    /// `has_reached` says whether the tasks of a service have come as far as a stage.
-    /// `state_of` judges a member of a group.
+    /// - its turn in its group, whose members are updated one at a time (see [`MemberState::waits_for`]);
+    /// - the services in its `depends_on`, which only have to be written if `wait` is `Nothing`;
+    /// - its successor, the service that replaces a removed one;
+    /// - the holders: services that still have a port or route which it needs.
+    ///
+    /// `has_reached` says whether the tasks of a service have come as far as a stage, such as running. `state_of`
+    /// says whether a member of a group serves or is being updated.
     pub fn due_in_turns(
         &self,
         steps: &[RolloutStep],
@@ -105,8 +110,9 @@ impl Planner {
             };
 
             let are_dependencies_met = self.dependencies(step).all(|(name, condition)| {
+                // A dependency that this rollout does not wait for counts as met.
                 let Some(dependency) = progress.awaited_position(name) else { return true };
-                // That dependency waits for this step, so waiting for it would never end.
+                // The group updates that dependency after this step, so waiting for it would never end.
                 if updated_later.contains(name) {
                     return true;
                 }
@@ -114,8 +120,8 @@ impl Planner {
                 let is_ready = || wait == Wait::Nothing || has_reached(name, stage(condition));
                 progress.is_written[dependency] && is_ready()
             });
-            let awaits_successor =
-                !step.successor.is_empty() && !has_reached(&step.successor, Stage::Converged);
+            let has_successor = !step.successor.is_empty();
+            let awaits_successor = has_successor && !has_reached(&step.successor, Stage::Converged);
             if !are_dependencies_met || awaits_successor {
                 continue;
             }

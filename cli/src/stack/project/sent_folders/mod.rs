@@ -106,7 +106,12 @@ impl SentFolders {
         Ok(Self { overwritten, confirms, ..Self::default() })
     }
 
-    /// Pushes the folders that have changed, and tells the services from which image each volume gets its content.
+    /// Uploads the changed local folders that services mount writable, such as `./app`, and adds to each of those
+    /// services in `stack` the image from which its node fills the folder's volume. A folder travels to the nodes as
+    /// an image.
+    ///
+    /// `plan` lists the folders, and `running` has the services as they are deployed now. Fails if a folder cannot be
+    /// pushed, or if one of its files has changed both here and on a node.
     pub(super) async fn send(
         &mut self,
         images: &mut ProjectImages<'_>,
@@ -114,6 +119,7 @@ impl SentFolders {
         plan: &Preparation,
         running: &[Service],
     ) -> Result<(), Error> {
+        // Warn of paths under `x-swarm.files` that no service mounts.
         rules::check_declarations(stack, plan, &mut images.findings);
         let project = stack.project_folder.clone().unwrap_or_default();
 
@@ -121,25 +127,27 @@ impl SentFolders {
             let volume = &folder.volume;
             let deployed = deployed_images(running, volume);
             let specs = stack.services.iter_mut().map(|service| &mut service.spec);
-            let users = Vec::from_iter(specs.filter(|spec| mounts(spec, volume)));
+            let mounting_specs = Vec::from_iter(specs.filter(|spec| mounts(spec, volume)));
 
             let target = FolderTarget {
                 folder,
                 deployed: &deployed,
-                user: users[0],
+                user: mounting_specs[0],
                 project: &project,
                 settings: &stack.data,
             };
-            let is_new_file = Path::new(&folder.source).is_file() && deployed.is_empty();
-            let fill = if is_new_file {
-                // A single file is data, so only a new volume needs it.
+            let is_single_file = Path::new(&folder.source).is_file();
+            let is_mounted_first_time = deployed.is_empty();
+            let fill = if is_single_file && is_mounted_first_time {
+                // Tasks may write to a singly mounted file, such as `./app.db`. So it is sent only as the first
+                // content of its volume, and is never merged.
                 FillImage::Chosen(target.push(images).await?)
             } else {
                 // In all other cases, the volume may have content already that must be compared first.
                 self.compare_and_push(images, target).await?
             };
 
-            for spec in users {
+            for spec in mounting_specs {
                 self.add_fill_instruction(spec, folder, &fill, &deployed)?;
             }
         }
@@ -192,8 +200,16 @@ impl SentFolders {
         Ok(())
     }
 
-    /// Compares a folder with the copies of its volume on the nodes, pushes it if a copy needs it, and records what the
-    /// nodes must be told. Returns the image that fills the volume.
+    /// Compares a local folder with the copies of its volume on the nodes, and pushes it as an image if a copy needs
+    /// it. Returns the image from which the services fill the volume, and queues an announcement of it for the nodes.
+    ///
+    /// Returns [`FillImage::AsDeployed`], and pushes nothing, in these cases:
+    ///
+    /// - The local path is no folder, or deployed services mount it and it cannot be read.
+    /// - The folder is empty, so that sending it would delete the files of a copy. `--overwrite` sends it anyway.
+    /// - No copy can take the files, for example because tasks keep their own data in all of them.
+    ///
+    /// Fails if a file has changed both here and on a node.
     async fn compare_and_push(
         &mut self,
         images: &mut ProjectImages<'_>,
@@ -202,60 +218,65 @@ impl SentFolders {
         let FolderTarget { folder, deployed, .. } = target;
         let key = &folder.key;
         let overwrites = self.overwritten.contains(key);
-        // Leaving a folder unsent spares running tasks, so it is pointless without a deployed service.
-        let may_stay_unsent = !deployed.is_empty() && !overwrites;
+        // Sending a folder replaces the tasks that mount it. Only a deployed service has tasks to spare.
+        let has_deployed_service = !deployed.is_empty();
+        let may_stay_unsent = has_deployed_service && !overwrites;
 
         let Some(content) = read_content(folder, may_stay_unsent, &mut images.findings).await?
         else {
             return Ok(FillImage::AsDeployed);
         };
-        let mut question = target.question(&content, overwrites)?;
-        let copies = question.ask(images.client).await;
+        let preview = target.question(&content, overwrites)?;
+        let copies = preview.ask(images.client).await;
 
         outcome::check_uncontested(key, &copies)
             .map_err(|why| Error::Failed(format!("nothing was deployed, because {why}")))?;
         images.findings.extend(outcome::planned(key, &copies));
+
+        let would_empty_volume = !content.has_files && has_copy(&copies, State::Outdated);
+        if would_empty_volume && !overwrites {
+            images.findings.push(outcome::empty(key));
+            return Ok(FillImage::AsDeployed);
+        }
 
         let verdict = if may_stay_unsent {
             judge_content(&content, &copies, deployed)
         } else {
             Verdict::Send
         };
-        let would_empty_volume = !content.has_files && has_copy(&copies, State::Outdated);
         let is_confirmed_later = verdict == Verdict::Send && self.confirms;
-
         if overwrites {
             images.findings.push(outcome::overwritten(key, &folder.volume));
-        } else if would_empty_volume {
-            images.findings.push(outcome::empty(key));
-            // An empty folder deletes the files of a volume only with `--overwrite`.
-            return Ok(FillImage::AsDeployed);
         } else if content.has_files && !is_confirmed_later {
-            // `confirm` will not ask about this folder, so the copies that lack it are reported now.
+            // `confirm` will not ask about this folder after the rollout, so report now which copies lack it.
             images.findings.extend(outcome::unsent(key, &copies));
         }
 
-        // Only the comparison above previews `--overwrite`. The permission itself comes from the leader.
-        question.request.overwrites = false;
-        let mut announcement = question.request.clone();
+        // The client cannot permit a node to overwrite files. Only the leader can, so the announcement lacks the flag.
+        let mut announcement = CompareFolderRequest { overwrites: false, ..preview.request };
         let fill = match verdict {
             Verdict::Keep => FillImage::AsDeployed,
             Verdict::Unchanged(image) => FillImage::Chosen(image.to_owned()),
             Verdict::Send => {
-                announcement.announced_image = target.push(images).await?;
+                let image = target.push(images).await?;
                 self.outdated.extend(OutdatedCopy::among(&copies, folder));
 
                 if content.has_files || overwrites {
-                    question.request.deployed_images = vec![announcement.announced_image.clone()];
-                    self.sent.insert(key.clone(), question);
+                    // After the rollout, `confirm` asks the nodes whether this image has arrived.
+                    let deployed_images = vec![image.clone()];
+                    let request = CompareFolderRequest { deployed_images, ..announcement.clone() };
+                    let confirmation = MergeQuestion { request, listing: preview.listing };
+                    self.sent.insert(key.clone(), confirmation);
                 }
-                FillImage::Chosen(announcement.announced_image.clone())
+                announcement.announced_image.clone_from(&image);
+                FillImage::Chosen(image)
             }
         };
 
-        // No node may overwrite files without knowing the declarations, so `--overwrite` is announced despite failures.
-        let needs_announcement = |copy: &FolderComparison| overwrites || copy.failure.is_empty();
-        if copies.iter().any(needs_announcement) {
+        // The announcement tells the nodes which paths `x-swarm.files` marks as data. A node must know these before it
+        // overwrites files, so `--overwrite` is announced even if every node has failed to compare its copy.
+        let has_compared = |copy: &FolderComparison| copy.failure.is_empty();
+        if copies.iter().any(|copy| overwrites || has_compared(copy)) {
             self.add_announcement(announcement, overwrites);
         }
         Ok(fill)

@@ -16,15 +16,17 @@ pub(super) fn check_uncontested(key: &str, copies: &[FolderComparison]) -> Resul
                 "{} changed both here and on node {}: {}",
                 listed(key, contested),
                 copy.node_name,
-                declarations(key, contested)
+                advise_data_or_source(key, contested)
             ));
         }
     }
     Ok(())
 }
 
-/// Returns findings about the merge that each node plans for its copy of the folder `key`: the files that it replaces or
-/// deletes, the local changes that it leaves out, and the ignored files that it keeps.
+/// Returns messages for the user about what each node will do when it merges the local folder `key`, such as `./app`,
+/// into its copy: which files it replaces or deletes, which local changes it leaves out because tasks keep data
+/// there, and which files it keeps although the local folder lacks them. A node that has planned no merge adds no
+/// message.
 pub(super) fn planned(key: &str, copies: &[FolderComparison]) -> Vec<Finding> {
     let mut findings = Vec::new();
 
@@ -40,25 +42,30 @@ pub(super) fn planned(key: &str, copies: &[FolderComparison]) -> Vec<Finding> {
             }
         }
 
-        if copy.state() != State::Unknown
-            && let Some(paths) = &merge.withheld
-        {
+        // If the node cannot tell sent files from data, `unsent` reports the whole folder instead of single files.
+        let knows_sent_files = copy.state() != State::Unknown;
+        if knows_sent_files && let Some(paths) = &merge.withheld {
             let message = format!(
                 "the changes of {} are not sent, because node {node} has data there",
                 listed(key, paths)
             );
             findings.push(
-                FindingCode::FolderUnsent.about(key, message).with_remedy(declarations(key, paths)),
+                FindingCode::FolderUnsent
+                    .about(key, message)
+                    .with_remedy(advise_data_or_source(key, paths)),
             );
         }
 
+        // These files are missing from the local folder. Git ignores them, so they may be data, and are not deleted.
         if let Some(paths) = &merge.missing {
             let message = format!(
                 "node {node} keeps {}, which this folder lacks and Git ignores",
                 listed(key, paths)
             );
             findings.push(
-                FindingCode::FilesKept.about(key, message).with_remedy(declarations(key, paths)),
+                FindingCode::FilesKept
+                    .about(key, message)
+                    .with_remedy(advise_data_or_source(key, paths)),
             );
         }
     }
@@ -128,9 +135,10 @@ fn ways_past_data(key: &str) -> String {
     ways
 }
 
-/// Offers both declarations for some files. For many files, it names the folder that contains them all, unless that is
-/// the whole project.
-fn declarations(key: &str, paths: &PathSample) -> String {
+/// Tells the user how to mark some files under `x-swarm.files`: as `data`, which the node keeps, or as `source`,
+/// which follows the local folder. For many files, it names the folder that contains them all, unless that is the
+/// whole project.
+fn advise_data_or_source(key: &str, paths: &PathSample) -> String {
     let mut named = Vec::from_iter(paths.first.iter().map(|path| in_project(key, path)));
     let common = in_project(key, &paths.common);
     if paths.count > named.len() as u64 && common != "." {

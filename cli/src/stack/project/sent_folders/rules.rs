@@ -18,8 +18,12 @@ const IGNORE_FILE: &str = ".gitignore";
 /// The folders of installed packages. These bring many ignore files, which say nothing about the project.
 const PACKAGE_FOLDERS: [&str; 3] = ["node_modules", "site-packages", "vendor"];
 
-/// Returns what the nodes need to tell data from sources in a sent folder: its `.gitignore` files, and the paths that the
-/// compose files declare as either. `project` is the project's folder. Fails if the rules are too large to send.
+/// Returns the rules by which a node tells data, which it keeps, from source files, which follow the local `folder`.
+/// They consist of the `.gitignore` files in and above the folder, and of the paths that `x-swarm.files` in the
+/// compose files (`settings`) marks as `data` or `source`.
+///
+/// `listing` names the files in the folder, and `project` is the project's folder. Fails if the rules are too large
+/// to send.
 pub(super) fn collect(
     folder: &FolderUpload,
     listing: &FolderListing,
@@ -27,9 +31,10 @@ pub(super) fn collect(
     settings: &DataSettings,
 ) -> Result<FolderRules, Error> {
     let source = Path::new(&folder.source);
-    // Outside a Git repository, the project's folder counts as the checkout, or else the sent folder itself.
-    let fallback = if source.starts_with(project) { project } else { source };
-    let checkout = origin::repository(source).unwrap_or(fallback);
+    // The `.gitignore` files count up to the root of the Git checkout. Outside a repository, the project's folder stands
+    // for that root, or the sent folder itself if it lies outside the project.
+    let root_without_git = if source.starts_with(project) { project } else { source };
+    let checkout = origin::repository(source).unwrap_or(root_without_git);
     let path_in_checkout = source.strip_prefix(checkout).expect("it is an ancestor");
 
     let mut rules = FolderRules {

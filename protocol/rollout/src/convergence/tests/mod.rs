@@ -28,8 +28,11 @@ use super::{
 /// Evaluates a snapshot that follows an empty one.
 fn judge(seen: &ServiceSnapshot) -> Verdict {
     let mut ends = TaskExits::default();
-    ends.count(&ServiceSnapshot { service: seen.service.clone(), ..ServiceSnapshot::default() });
-    ends.count(seen);
+    ends.record_poll(&ServiceSnapshot {
+        service: seen.service.clone(),
+        ..ServiceSnapshot::default()
+    });
+    ends.record_poll(seen);
     super::evaluate::evaluate(seen, &ends)
 }
 

@@ -85,20 +85,34 @@ fn heir<'d>(
     candidates.min_by_key(|service| !service.continues(old))
 }
 
-/// Returns how a service loses the data that it has used at `old`, or `None` if it keeps that data. `additions` are its
-/// mounts and image volumes at paths that it has not used before.
+/// Returns how the new spec of a `service` loses data, or `None` if it keeps it. `old` says which volume or folder
+/// the service has had at one container path, such as the volume `db` at `/var/lib/mysql`. The first of these
+/// applies:
+///
+/// - The new image declares its `VOLUME` at another path than `old_image` did.
+/// - The path gets another volume or folder, or none.
+/// - A new mount below the path hides a part of the data.
+///
+/// `additions` are the service's mounts and image volumes at paths that it has not used before.
 fn loss_of_use<'d>(
     old: &'d DataUse,
     old_image: Option<&ImagePaths>,
     service: &'d ServiceMounts<'d>,
     additions: &[&'d DataUse],
 ) -> Option<LeftData<'d>> {
-    // Whether an image declares a volume at a path. `None` means that the image is unknown, which proves nothing.
-    let declares = |image: Option<&ImagePaths>, target: &str| {
-        image.map(|image| image.paths.iter().any(|path| Path::new(path) == Path::new(target)))
+    let has_volume_at = |image: &ImagePaths, target: &str| {
+        image.paths.iter().any(|path| Path::new(path) == Path::new(target))
     };
-    let has_lost_declaration = declares(old_image, &old.target) == Some(true)
-        && declares(service.image.as_ref(), &old.target) == Some(false);
+    // An unknown image (`None`) proves nothing, so both of these are false for it.
+    let is_known_to_declare = |image: Option<&ImagePaths>, target: &str| {
+        image.is_some_and(|image| has_volume_at(image, target))
+    };
+    let is_known_to_lack = |image: Option<&ImagePaths>, target: &str| {
+        image.is_some_and(|image| !has_volume_at(image, target))
+    };
+
+    let has_lost_declaration = is_known_to_declare(old_image, &old.target)
+        && is_known_to_lack(service.image.as_ref(), &old.target);
     let at_new_path = |new: &'d DataUse, cause| LeftData {
         service,
         path: &new.target,
@@ -108,9 +122,9 @@ fn loss_of_use<'d>(
     };
 
     // A volume of an image is new only if the last image is known to lack it.
-    let mut added = additions.iter().filter(|new| {
-        new.kind() != Kind::ImageVolume || declares(old_image, &new.target) == Some(false)
-    });
+    let mut added = additions
+        .iter()
+        .filter(|new| new.kind() != Kind::ImageVolume || is_known_to_lack(old_image, &new.target));
 
     // The new image keeps its data at another path than the old image.
     if has_lost_declaration
@@ -119,7 +133,8 @@ fn loss_of_use<'d>(
         return Some(at_new_path(new, LossCause::MovedByImage));
     }
 
-    if !service.continues(old) {
+    let still_mounts_old_data = service.continues(old);
+    if !still_mounts_old_data {
         return Some(LeftData::at_old_path(service, old, LossCause::OtherPlace));
     }
 
@@ -242,7 +257,9 @@ impl<'d> LeftData<'d> {
             .with_remedy(self.remedy(found, cluster))
     }
 
-    /// Tells the user how the service gets its old data back.
+    /// Returns advice on how the service gets its old data back, for the cause of this loss. If the old data is a
+    /// whole volume, the advice also offers to copy it into the new volume, provided that neither `cluster` nor
+    /// `found` (further volumes on the nodes) shows that the new one exists already.
     fn remedy(&self, found: &[FoundVolume], cluster: &DataSnapshot) -> String {
         let DataUse { location, target, .. } = self.old;
 
@@ -256,16 +273,20 @@ impl<'d> LeftData<'d> {
                 "to use that data, run `swarmctl stop`, put the folder back, and run `up`"
                     .to_owned()
             }
+            // The path now shows other data. The advice depends on what it showed before: first, a folder of a node.
             LossCause::OtherPlace if self.old.kind() == Kind::NodePath => {
                 format!("to use that data, mount {location} at {target}")
             }
+            // Another subfolder of the volume that it still mounts.
             LossCause::OtherPlace if self.has_other_part() => {
                 format!("to use that data, give {target} its earlier source or subpath")
             }
+            // A subfolder of another volume.
             LossCause::OtherPlace if !self.old.subpath().is_empty() => format!(
                 "to use that data, mount a volume with `name: {location}` and `subpath: {}` at {target}",
                 self.old.subpath()
             ),
+            // A whole volume.
             LossCause::OtherPlace => {
                 let mounting =
                     format!("to use that data, mount a volume with `name: {location}` at {target}");

@@ -102,6 +102,9 @@ impl<'s> ServiceMounts<'s> {
         Self::new(spec, &names, image, cluster)
     }
 
+    /// Lists the volumes and folders that the containers of `spec` mount, split into those that can get data and the
+    /// others. They include the volumes that its `image` declares with `VOLUME`, if these outlast a container.
+    /// `image` is `None` if it is unknown, and `names` gives the name of the image's volume at each path.
     fn new(
         spec: &'s ServiceSpec,
         names: &ImageVolumeNames<'_>,
@@ -116,7 +119,8 @@ impl<'s> ServiceMounts<'s> {
         };
 
         for mount in spec.container().into_iter().flat_map(|container| &container.mounts) {
-            // The volume of an image stays one when the files begin to declare its path.
+            // If the compose files begin to mount an anonymous volume where the image has provided one, the mount
+            // takes over the name of the image's volume. It is the same data, so it keeps the kind `ImageVolume`.
             let is_of_image = spec.has_inherited(mount)
                 && !mount.is_per_slot()
                 && location_of(mount) == names.at(&mount.target);
@@ -124,12 +128,18 @@ impl<'s> ServiceMounts<'s> {
             mounts.add_mount(mount, kind);
         }
 
-        // Outside a project, the leader decides whether these volumes are kept.
-        let is_kept =
-            spec.task.as_ref().is_some_and(|task| task.instructions().keeps_image_volumes())
-                || (!spec.is_of_project() && cluster.image_volumes.contains_key(spec.name()));
-        for path in image.into_iter().filter(|_| is_kept).flat_map(|image| &image.paths) {
-            mounts.add_image_volume(spec, path, &names.at(path));
+        // The spec of a project's service says whether the image's volumes outlast a container. For any other service
+        // the leader decides that, and lists the service in `image_volumes` if they do.
+        let is_kept_by_spec =
+            spec.task.as_ref().is_some_and(|task| task.instructions().keeps_image_volumes());
+        let is_kept_by_leader =
+            !spec.is_of_project() && cluster.image_volumes.contains_key(spec.name());
+        if let Some(image) = image
+            && (is_kept_by_spec || is_kept_by_leader)
+        {
+            for path in &image.paths {
+                mounts.add_image_volume(spec, path, &names.at(path));
+            }
         }
         mounts
     }

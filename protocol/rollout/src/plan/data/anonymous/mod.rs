@@ -77,7 +77,12 @@ pub fn assign(services: &mut [WrittenService], known: KnownVolumes<'_>) -> Vec<F
     findings
 }
 
-/// Gives one service its earlier volumes, and returns a finding for each path whose replicas cannot keep theirs.
+/// Changes the mounts of `services[index]` so that each anonymous volume, such as one at `/var/lib/mysql`, stays the
+/// volume that the service has had at that path. Either the compose files (`volumes: [/var/lib/mysql]`) or the image
+/// (`VOLUME`) declare such a volume, and the two name it differently. Without this, a path that passes from one to
+/// the other would start empty. Hooks and services that share the volume change with it.
+///
+/// Returns a finding for each path at which only the first replica can keep its data.
 fn keep_earlier_volumes(
     services: &mut [WrittenService],
     index: usize,
@@ -88,27 +93,31 @@ fn keep_earlier_volumes(
 
     for (path, earlier) in known.earlier_volumes(&services[index].spec) {
         let spec = &services[index].spec;
-        let is_declared = known.declares(&service, &path);
+        let is_declared_by_image = known.declares(&service, &path);
 
         match mount_at(spec, &path).cloned() {
-            Some(written) if written.is_named_by_files(known.project, &service) => {
-                // No mount can name the volumes that an image has given to several slots, so only an image keeps them.
-                let needs_image = written.is_per_slot() && !earlier.needs_mount;
-                let is_left_to_image = needs_image && is_declared && keeps_image_volumes(spec);
+            // The compose files declare an anonymous volume at the path.
+            Some(mount) if mount.is_named_by_files(known.project, &service) => {
+                // Each replica gets its own volume, and the earlier ones came from the image. A mount can name only
+                // the first replica's. So if the image still provides them all, the mount is dropped in its favour.
+                let only_image_keeps_all = mount.is_per_slot() && !earlier.needs_mount;
+                let is_left_to_image =
+                    only_image_keeps_all && is_declared_by_image && keeps_image_volumes(spec);
 
-                if written.first_volume() != earlier.name {
-                    rename(services, &written, &earlier.name, &service, known.project);
+                if mount.first_volume() != earlier.name {
+                    rename(services, &mount, &earlier.name, &service, known.project);
                 }
                 if is_left_to_image {
-                    unmount(&mut services[index].spec, &written.target);
-                } else if needs_image && !known.has_single_replica(&service) {
+                    unmount(&mut services[index].spec, &mount.target);
+                } else if only_image_keeps_all && !known.has_single_replica(&service) {
                     findings.push(left_by_replicas(&service, &path));
                 }
             }
-            None if earlier.needs_mount && is_declared => {
+            // The files have dropped their mount, and the image would give the path a new, empty volume.
+            None if earlier.needs_mount && is_declared_by_image => {
                 add_own_mount(services, index, &earlier.name, &path, known.project);
             }
-            // The plan of the data judges any other change.
+            // Nothing changes, or the user has mounted something else or nothing. `data::left` reports what that loses.
             Some(_) | None => {}
         }
     }

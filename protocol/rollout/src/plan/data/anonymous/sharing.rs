@@ -32,6 +32,12 @@ pub(super) fn share_image_volumes(
     findings
 }
 
+/// Applies one `volumes_from` item of `services[sharer]`: mounts in that service each volume that the image of the
+/// `source` service declares with `VOLUME`. The source may get an explicit mount too, so that both name the same
+/// volume.
+///
+/// Returns a finding for each volume that the sharer does not get, for example because it has its own data at that
+/// path. Does nothing if the source is not among `services`, or if its image is unknown.
 fn share_from(
     services: &mut [WrittenService],
     sharer: usize,
@@ -45,11 +51,13 @@ fn share_from(
     };
 
     for path in known.image(&source.service).into_iter().flat_map(|image| &image.paths) {
-        // The files have shared what they mount at the path.
-        let of_owner = &services[owner].spec;
-        let is_covered = mount_at(of_owner, path)
-            .is_some_and(|mount| !of_owner.has_as_anonymous(known.project, mount));
-        if is_covered || mount_at(&services[sharer].spec, path).is_some() {
+        // If the compose files mount a folder or a named volume over the image's path, the source does not use the
+        // image's volume. The sharer has already got that mount when the files were read.
+        let owner_spec = &services[owner].spec;
+        let owner_mounts_other_data = mount_at(owner_spec, path)
+            .is_some_and(|mount| !owner_spec.has_as_anonymous(known.project, mount));
+        let sharer_has_mount = mount_at(&services[sharer].spec, path).is_some();
+        if owner_mounts_other_data || sharer_has_mount {
             continue;
         }
 
