@@ -40,7 +40,8 @@ pub(super) async fn deploy(mut command: DeployStack, connection: &Connection) ->
     deploy_stack(stack, command.options, connection).await
 }
 
-/// Deploys a stack, and prints the findings, also if the deployment fails.
+/// Deploys a stack, and prints the report: the changes and the findings (warnings and notes). The report is printed also
+/// if the deployment fails. Returns the error of the deployment, or else that of printing.
 pub(super) async fn deploy_stack(
     stack: Stack,
     mut flags: DeployOptions,
@@ -60,19 +61,28 @@ pub(super) async fn deploy_stack(
 
     // The findings quote the logs of failed tasks. Without a closing line, the deployment would seem to have failed.
     if outcome.is_ok() && has_failed_tasks {
-        let has_waited = flags.manner.wait_unless_detached().is_some();
-        text::report_line(if has_waited {
-            "The deployment has succeeded despite these failures"
-        } else if flags.awaits_first_starts {
-            "The containers have started, but some have failed since: see `swarmctl ps --all`"
-        } else {
-            "The deployment goes on: `swarmctl ps` shows whether the tasks recover"
-        });
+        text::report_line(closing_line_after_failed_tasks(&flags));
     }
     outcome.and(printed)
 }
 
-/// Deploys a stack. For a Compose project, its images and mounted files are first brought into the cluster.
+/// Returns the last line of a successful command that has reported failed tasks. What the line can promise depends on
+/// how long the command has waited.
+fn closing_line_after_failed_tasks(flags: &DeployOptions) -> &'static str {
+    let has_waited_for_rollout = flags.manner.wait_unless_detached().is_some();
+
+    if has_waited_for_rollout {
+        "The deployment has succeeded despite these failures"
+    } else if flags.awaits_first_starts {
+        "The containers have started, but some have failed since: see `swarmctl ps --all`"
+    } else {
+        "The deployment goes on: `swarmctl ps` shows whether the tasks recover"
+    }
+}
+
+/// Deploys a stack, and checks the result. For a Compose project, its images and mounted files are first brought into the
+/// cluster. The result is not checked after a dry run, or if the deployment is refused before it has changed a service.
+///
 /// Prints no findings: they are collected in `report` with the changes, so that the caller has them after an error too.
 async fn prepare_and_deploy(
     mut stack: Stack,
@@ -89,20 +99,22 @@ async fn prepare_and_deploy(
     let stored = await_ready_leader(client, &stack.name).await?;
     let running = objects::services(client, &stack.name).await?;
 
-    // `up` and `stack deploy` read the same files differently. If the running stack is from the other command and
-    // `--change-reading` is missing, a dry run shows what would change, and the error is returned at the end.
-    let reading_check =
+    // `up` and `stack deploy` read the same files differently, so one may take over a stack of the other only with
+    // `--change-reading`. Without that flag, this becomes a dry run that shows what would change, and then fails.
+    let same_command_check =
         if flags.change_reading { Ok(()) } else { project::check_reading(&stack, &running) };
-    if reading_check.is_err() {
+    if same_command_check.is_err() {
         flags.manner.dry_run = true;
     }
 
+    // `pulled` lists the services for which `swarmctl pull` has fetched an image since their last deployment.
     let pulled = add_pulled_services(client, &mut stack, flags).await?;
     let preparation = project::prepare(client, &mut stack, &running, &stored, flags, findings);
     let mut prepared = preparation.await?;
     findings.extend(warnings_about_specs(client, &stack).await);
-    let earlier_tasks = tasks_to_await(client, &stack, &running, flags).await?;
+    let tasks_before = tasks_to_await(client, &stack, &running, flags).await?;
 
+    // The leader issues a ticket for each deployment. Its time tells later which tasks are new.
     let began = stored.ticket.as_ref().map(|ticket| ticket.unix_nanos);
     let request = DeployStackRequest {
         ticket: stored.ticket,
@@ -114,7 +126,7 @@ async fn prepare_and_deploy(
     let outcome = deployment.run(client).await;
     let was_refused_before_writing = report.changes.is_none();
     if flags.manner.dry_run || was_refused_before_writing {
-        return outcome.and(reading_check);
+        return outcome.and(same_command_check);
     }
 
     let has_waited = flags.manner.wait_unless_detached().is_some();
@@ -125,11 +137,12 @@ async fn prepare_and_deploy(
         has_succeeded: outcome.is_ok(),
         has_waited,
     };
-    // This also runs after a failure, which its findings may explain.
+    // Look for problems such as failed tasks before an error is returned, because they may explain that error.
     ended.examine(client, &mut prepared, &mut report.findings).await;
     outcome?;
 
-    earlier_tasks.await_removal_with(client, &mut report.findings).await?;
+    // The command ends only when the tasks that it has replaced are gone.
+    tasks_before.await_removal_with(client, &mut report.findings).await?;
     if has_waited {
         prepared.sent_folders.confirm(client, &mut report.findings).await?;
     }

@@ -19,8 +19,10 @@ struct StartingService<'s> {
     wait: FirstStart,
 }
 
-/// Waits until the services that the rollout `steps` have deployed have started their first containers. Adds a warning
-/// for each service that will start later, and fails if a service cannot start.
+/// Polls the services that a rollout has deployed, one for each of its `steps`, until each has started its first containers.
+///
+/// A service that has to wait, for example for a node with room, is not awaited: it gets a warning in `findings`. Fails as
+/// soon as a service has failed to start, or no node could ever run it. The caller sets the timeout.
 pub(super) async fn await_all(
     client: &mut Client,
     steps: &[RolloutStep],
@@ -44,7 +46,8 @@ pub(super) async fn await_all(
             };
 
             // There is one status line, which shows the first service that is still starting.
-            if pending.is_empty() {
+            let is_first_still_starting = pending.is_empty();
+            if is_first_still_starting {
                 bars.draw_status(&format!("{}: {status}", service.step.name), began.elapsed());
             }
             pending.push(service);

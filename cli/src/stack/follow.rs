@@ -183,8 +183,11 @@ impl RolloutView {
         })
     }
 
-    /// Follows a rollout until it has come as far as the flags say, or until the timeout or Ctrl-C.
-    /// The leader executes a submitted `revision`. Without a revision, this process writes the services of `plan` itself.
+    /// Prints the progress of a rollout, and waits for the services that `self.wait` selects. The leader executes a submitted
+    /// `revision`. An older leader stores no revisions: `revision` is then `None`, and this process writes the services of `plan`.
+    ///
+    /// Fails if the rollout fails, at the timeout, and at Ctrl-C. It also fails after an automatic rollback, even a
+    /// successful one, because the new version is then not deployed.
     pub(super) async fn follow(
         &mut self,
         client: &mut Client,
@@ -207,6 +210,7 @@ impl RolloutView {
             outcome = rollout => WaitEnd::Finished(outcome),
         };
 
+        // `run` stores the cause in `self.failure` when the leader begins an automatic rollback.
         let has_begun_rollback = self.failure.is_some();
         let has_succeeded = matches!(end, WaitEnd::Finished(Ok(()))) && !has_begun_rollback;
         self.bars.finish(has_succeeded);

@@ -29,8 +29,11 @@ use super::{
 };
 use crate::annotations;
 
-/// Pins the images of a stack, and plans its deployment against the present objects of the cluster. Fails if the plan
-/// does not pass its checks, and adds its warnings to `findings`.
+/// Returns the plan of a deployment: which networks, secrets, configs and services to write, given those in the cluster.
+/// Image tags are first pinned to digests, as `resolution` says. Writes nothing, and adds warnings to `findings`.
+///
+/// `restrictions` limit what the stack may use. `orphans` says what happens to deployed services that are no longer in the
+/// files. Fails if the stack cannot be deployed, for example because a password file is invalid.
 pub(super) async fn plan(
     client: &mut Client,
     mut stack: Stack,
@@ -52,7 +55,8 @@ pub(super) async fn plan(
     };
     findings.extend(images::pin(client, resolution, &mut stack, &cluster.services).await?);
 
-    let pruning_flag = if stack.project_folder.is_some() { "--remove-orphans" } else { "--prune" };
+    let is_compose_project = stack.project_folder.is_some();
+    let pruning_flag = if is_compose_project { "--remove-orphans" } else { "--prune" };
     let plan = StackPlan::new(stack, cluster, orphans)?;
     check_password_files(&plan)?;
     check_managers_keep_restrictions(client, &plan).await?;
@@ -69,8 +73,11 @@ pub(super) async fn plan(
     Ok(plan)
 }
 
-/// Returns the stored versions of the secrets or configs in `set`, and the IDs of the newest versions whose data equals
-/// that in the files. If a new version is needed, the result has all objects of that kind in the cluster.
+/// Reads the stored secrets or configs ("payloads") that a plan needs for those that the compose files declare in `set`.
+/// Stored data cannot be changed, so changed data becomes a new version: another object, with a name of its own.
+///
+/// In the result, `unchanged_ids` are the newest versions whose data equals that in the files. `objects` are all versions of
+/// the declared names or, if any new version is needed, all objects of that kind in the cluster.
 async fn present_payloads(
     client: &mut Client,
     kind: PayloadKind,
@@ -81,6 +88,7 @@ async fn present_payloads(
         present.objects.extend(client.payloads(kind, versions::filters(&external.value)).await?);
     }
 
+    // Unlike the external objects, the stack's own objects have their data in the files.
     let mut needs_new_version = false;
     for spec in set.own.iter().map(|declared| &declared.value) {
         let name = annotations::name(spec.annotations.as_ref());

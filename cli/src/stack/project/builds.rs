@@ -96,7 +96,7 @@ impl<'p> ProjectImages<'p> {
     }
 
     /// Builds the image of each service with the key `build`, pushes it to the cluster, and writes it into the spec.
-    /// Services with equal builds share one image.
+    /// Services with equal builds share one image. An error names the position of that `build` in the compose files.
     pub(crate) async fn build(
         &mut self,
         stack: &mut Stack,
@@ -114,12 +114,13 @@ impl<'p> ProjectImages<'p> {
             let name = stored_name(&build.image);
             let platform = self.platform(spec);
 
-            // Only a user who has not asked for the build is told that it has changed the image.
-            let earlier_id =
+            // `up` builds even without `--build`, which Compose does not. Only in that case is the earlier image noted,
+            // to tell the user if the unrequested build changes it.
+            let id_before_implied_build =
                 if self.is_build_implied { builder.image_id(&build.image).ok() } else { None };
             let built = self.build_or_reuse(builder, build, &platform, output).await;
             let local_id = built.map_err(|error| place.diagnostic(error))?;
-            if earlier_id.is_some_and(|earlier| earlier != local_id) {
+            if id_before_implied_build.is_some_and(|earlier| earlier != local_id) {
                 let statement = "has a new image, because `up` builds unless it has --no-build";
                 self.findings.push(FindingCode::UnlikeCompose.of_service(spec.name(), statement));
             }
@@ -247,7 +248,11 @@ impl<'p> ProjectImages<'p> {
         Some(stored.into_inner())
     }
 
-    /// Pushes the local image `id` to the cluster. The slow export is skipped if the cluster has its content already.
+    /// Stores the local image `id` in the cluster under `name`, and returns the stored image. A dry run sends nothing, and
+    /// returns what would be stored.
+    ///
+    /// Exporting an image from the local engine is slow. If the cluster has the same content already, that image is only
+    /// registered again. The export still follows if that fails, for example because the cluster has lost a layer.
     async fn push_unless_stored(
         &mut self,
         builder: Builder,
@@ -255,33 +260,35 @@ impl<'p> ProjectImages<'p> {
         id: String,
         platform: Platform,
     ) -> Result<StoredImage, Error> {
-        let saved_images = SavedImages::of_user();
-        let known = match saved_images.as_ref().and_then(|saved| saved.blobs(&id, &platform)) {
+        // A cache on this machine lists the blobs (configuration and layers) of the images that were exported before.
+        let export_cache = SavedImages::of_user();
+        let same_content = match export_cache.as_ref().and_then(|cache| cache.blobs(&id, &platform))
+        {
             Some(blobs) => self.with_blobs(&name, &blobs),
-            // Without a record of the layers, only an admin's image is trusted to match: a deployer can push the same
-            // configuration with other layers.
+            // Only the ID can be compared, which is the digest of the configuration. A user with the role of a deployer
+            // could have pushed that configuration with other layers, so only an admin's image is trusted.
             None => self.known(&name, &id).filter(|image| image.is_from_admin),
         };
 
         if !self.is_dry
-            && let Some(known) = known
-            && let Some(stored) = self.commit_again(known).await
+            && let Some(same_content) = same_content
+            && let Some(stored) = self.commit_again(same_content).await
         {
             return Ok(stored);
         }
 
-        let save = move || {
+        let export = move || {
             let archive = builder.save(&id, &platform)?;
-            if let Some(saved) = saved_images
+            if let Some(cache) = export_cache
                 && archive.platform == platform
             {
                 let blobs = Vec::from_iter(archive.digests());
-                // Without the record, the next command only saves the image again.
-                saved.remember(&id, &platform, &blobs).ok();
+                // A failure is ignored: without the cache entry, the next command merely exports the image again.
+                cache.remember(&id, &platform, &blobs).ok();
             }
             Ok(archive)
         };
-        let archive = blocking(save).await?;
+        let archive = blocking(export).await?;
         self.push(name, &archive).await
     }
 

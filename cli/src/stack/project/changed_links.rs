@@ -49,7 +49,11 @@ pub(crate) async fn check_links(
     Ok(())
 }
 
-/// Returns the changed links of these services in the folder from which their project was last deployed.
+/// Returns the symbolic links that lead elsewhere than when `services` were deployed. For example, `./data` led to
+/// `/disk1/data`, which the services still mount, and now leads to `/disk2/data`. Each result has the text of an error.
+///
+/// The links are read in the folder from which the project was last deployed. A broken link, or one whose new target has no
+/// files, is left out. Returns nothing if this machine is no node, the services have no bind mounts, or no folder is recorded.
 async fn changed_links(
     client: &mut Client,
     project: &str,
@@ -59,17 +63,23 @@ async fn changed_links(
     let sources = Vec::from_iter(mounts.map(|mount| &mount.source));
 
     let local_node = DeployOptions::default().mounts.local_node(client).map(str::to_owned);
-    let Some(node_id) = local_node.filter(|_| !sources.is_empty()) else { return Ok(Vec::new()) };
+    let Some(node_id) = local_node else { return Ok(Vec::new()) };
+    if sources.is_empty() {
+        return Ok(Vec::new());
+    }
 
     let stored = objects::stored_stack(client, project).await?;
     let Some(last) = stored.data.and_then(|record| record.origin) else { return Ok(Vec::new()) };
     let folder = Path::new(&last.folder);
     let identity = origin::of_folder(folder).folder_identity;
 
+    // `key` is a path as the compose files write it, such as `./data`. `place` is the node and the real path that were
+    // deployed for it.
     let mut links = Vec::new();
     for (key, place) in &stored.places {
         let is_mounted_here = place.node_id == node_id && sources.contains(&&place.path);
-        if !is_mounted_here || !place.is_linked_from(&identity) {
+        let was_link_in_folder = place.is_linked_from(&identity);
+        if !is_mounted_here || !was_link_in_folder {
             continue;
         }
 

@@ -73,17 +73,22 @@ impl LocalData {
         found
     }
 
-    /// Fails if the project is stopped and the command runs in a copy of its folder, data included. The user may then mean
-    /// either the original data or the copy.
+    /// Fails if the command runs in a copy of the project folder that includes its data, as after `cp -r app app2`. The user
+    /// may then mean either the original `app/data` or the copy `app2/data`, and the error says how to choose.
+    ///
+    /// Passes without a check while one of the project's `tasks` runs, because the original is then plainly in use.
     pub(super) fn check_not_copied(&self, tasks: &[Task]) -> Result<(), Error> {
         if tasks.iter().any(is_running) {
             return Ok(());
         }
 
+        // `key` is a path as the compose files write it, such as `./data`. `place` is where that data was deployed.
         for (key, place) in &self.places {
+            // Data outside a project folder is not copied with one.
             let Some(used_folder) = place.project_folder(key) else { continue };
 
-            // The folder that the project uses is no copy, even if it has moved.
+            // A folder keeps its identity when it is moved, whereas a copy gets another. If the data was deployed from
+            // this very folder, directly or through a link, this folder is no copy.
             let identity = &self.origin.folder_identity;
             let is_used_folder = !identity.is_empty() && place.folder_identity == *identity;
             if is_used_folder || place.is_linked_from(identity) {
@@ -91,11 +96,10 @@ impl LocalData {
             }
 
             let here = Path::new(&self.origin.folder).join(key);
+            let original = Path::new(&place.path);
 
-            // Both folders may have a link to the same data.
-            let is_same =
-                here.canonicalize().is_ok_and(|resolved| resolved == Path::new(&place.path));
-            if !is_same && copied_folder::has_data_of(&here, Path::new(&place.path)) {
+            let leads_to_original = here.canonicalize().is_ok_and(|resolved| resolved == original);
+            if !leads_to_original && copied_folder::has_data_of(&here, original) {
                 return Err(Error::Failed(format!(
                     "nothing was deployed, because this folder has a copy of {key}, but the project \
                      uses {}: to use the copy, add --reset-mounts; to keep the original, run `up` in \
@@ -107,8 +111,11 @@ impl LocalData {
         Ok(())
     }
 
-    /// Returns what the leader needs to protect the data of a project: where it is deployed from, how it got its name, and
-    /// what the flags permit. `record` is from the last deployment. The caller adds the facts about images.
+    /// Returns what the leader needs to protect the data of a project: the folder that it is deployed from, how it got its
+    /// name, and what the flags permit. The caller adds the facts about images and about folders that Git ignores.
+    ///
+    /// `record` is what the leader has stored at the last deployment, if there was one. It reveals a namesake: an unrelated
+    /// folder with the same name, such as `/a/app` for `/b/app`, from which that deployment was made.
     pub(super) fn into_facts(
         self,
         stack: &Stack,
@@ -116,26 +123,30 @@ impl LocalData {
         options: &DeployOptions,
     ) -> DataFacts {
         let project = &stack.name;
-        let is_named = options.is_named || env::var_os("COMPOSE_PROJECT_NAME").is_some();
-        let last = record.and_then(|record| record.origin.as_ref());
+        let is_named_by_caller = options.is_named || env::var_os("COMPOSE_PROJECT_NAME").is_some();
+        let is_named_after_folder =
+            !is_named_by_caller && origin::is_named_after(project, &self.origin.folder);
 
-        let file_of = |service: &compose::StackService| {
+        let last_origin = record.and_then(|record| record.origin.as_ref());
+        let has_namesake_folder =
+            last_origin.is_some_and(|last| origin::has_namesake(project, last, &self.origin));
+
+        let name_and_compose_file = |service: &compose::StackService| {
             (service.spec.name().to_owned(), origin::file_key(Path::new(service.place.file_name())))
         };
 
         DataFacts {
-            is_named_after_folder: !is_named
-                && origin::is_named_after(project, &self.origin.folder),
-            has_namesake_folder: last
-                .is_some_and(|last| origin::has_namesake(project, last, &self.origin)),
+            is_named_after_folder,
+            has_namesake_folder,
             origin: Some(self.origin),
             protects: stack.data.protect.as_ref().map(|protect| protect.value),
             is_disposable: options.is_disposable,
             leaving_services: options.acceptance.service_names(project),
             resets_mounts: options.mounts.reset_mounts,
-            service_files: stack.services.iter().map(file_of).collect(),
+            service_files: stack.services.iter().map(name_and_compose_file).collect(),
+            // `swarmctl run` does not change which folder the project counts as deployed from.
             keeps_origin: options.is_for_run,
-            is_named_by_caller: is_named,
+            is_named_by_caller,
             external_volumes: stack.external_volumes.keys().cloned().collect(),
             ..Default::default()
         }

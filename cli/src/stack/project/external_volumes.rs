@@ -12,7 +12,9 @@ use swarm_client::{
     convergence::{POLL_TIMEOUT, within},
 };
 
-/// Fails if no node has one of the external volumes that the services of a project mount.
+/// Asks the nodes for the volumes that a project declares as `external`, and fails for the first that no node reports. A
+/// node that does not answer may have the volume, so the error then also advises to start all nodes. If every volume is
+/// found, the warnings of the search only go to `findings`.
 pub(in crate::stack) async fn check(
     client: &Client,
     stack: &Stack,
@@ -24,11 +26,11 @@ pub(in crate::stack) async fn check(
     let names = stack.external_volumes.keys().cloned().collect();
     let answer = client.search_local_volumes(names).await?;
 
-    let start_nodes = if answer.has_all_answers() { "" } else { "start all nodes, " };
+    let advice_to_start_nodes = if answer.has_all_answers() { "" } else { "start all nodes, " };
     for (name, place) in &stack.external_volumes {
         if answer.absent_names.contains(name) {
             let mut clauses = vec![format!(
-                "the external volume {name} was not found: {start_nodes}restore it with \
+                "the external volume {name} was not found: {advice_to_start_nodes}restore it with \
                  {restore} or {import}, correct its name, or create it empty with {create} on a \
                  node",
                 restore = remedy::restore_volume(name),

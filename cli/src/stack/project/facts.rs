@@ -51,18 +51,22 @@ pub(super) struct FactSources<'s> {
 }
 
 impl FactSources<'_> {
-    /// Collects what the leader cannot see in the specs: the flags of the command, and for each service what the files of
-    /// this machine mean for it, such as a reason to replace its tasks.
+    /// Returns what the leader needs for its plan and cannot see in the specs: the flags of the command, and for each service
+    /// what only this machine knows, such as a reason to replace its tasks. Adds a warning to `findings` for each mounted
+    /// folder that was replaced while running tasks still use the old one.
     pub(super) async fn collect(
         &self,
         client: &mut Client,
         findings: &mut Vec<Finding>,
     ) -> Result<ProjectFacts, Error> {
-        // A build can take minutes, in which tasks may have been replaced.
+        // The tasks are read again, because some may have been replaced during the builds, which can take minutes.
         let tasks = objects::tasks(client, self.running).await?;
-        let mut copies = Vec::new();
-        if !self.options.renewed.is_empty() {
-            copies = anonymous_volumes::all_copies(client).await?;
+
+        // Only `--renew-anon-volumes` needs to know which nodes have a copy of which anonymous volume.
+        let renews_anonymous_volumes = !self.options.renewed.is_empty();
+        let mut volume_copies = Vec::new();
+        if renews_anonymous_volumes {
+            volume_copies = anonymous_volumes::all_copies(client).await?;
         }
 
         let mut services = BTreeMap::new();
@@ -74,19 +78,25 @@ impl FactSources<'_> {
             let mut facts = ServiceFacts { deferred_order, names_in_files, ..Default::default() };
 
             if let Some(deployed) = deployed {
-                facts.set_requested(self.requested_cause(&wanted.spec, deployed, &tasks, findings));
+                let cause = self.reason_for_new_tasks(&wanted.spec, deployed, &tasks, findings);
+                facts.set_requested(cause);
             }
             let mounts_local_sources = self.local_sources(name).is_some();
             if mounts_local_sources {
                 facts.files = mounted_files::read(&wanted.spec, self.stack);
             }
             if self.options.renewed.contains(name) {
-                facts.renewed_volumes =
-                    anonymous_volumes::of_service(&copies, &self.stack.name, wanted, deployed);
+                facts.renewed_volumes = anonymous_volumes::of_service(
+                    &volume_copies,
+                    &self.stack.name,
+                    wanted,
+                    deployed,
+                );
             }
             services.insert(name.to_owned(), facts);
         }
 
+        // A service with `volumes_from` is affected too when the volumes that it shares are renewed.
         anonymous_volumes::add_to_sharers(&mut services, self.stack);
 
         let overwrites = self.sent_folders.overwrites.clone();
@@ -104,9 +114,16 @@ impl FactSources<'_> {
         Some(direct.read_only_sources.iter().map(PathBuf::from).collect())
     }
 
-    /// Returns why a flag or the files of this machine require new tasks for a deployed service, or `NoReplacement`. The
-    /// check for replaced folders may add to `findings`.
-    fn requested_cause(
+    /// Returns why a deployed service needs new tasks even if its spec is unchanged. The first reason that applies counts:
+    ///
+    /// - `Forced`: the command has `--force-recreate`.
+    /// - `ChangedFolder`: a folder that is sent to the cluster has changed.
+    /// - `ReplacedFolder`: a mounted folder of this machine was deleted or replaced, and only new tasks get the new one.
+    /// - `ChangedLink`: a link in a mounted path, such as `./current`, is newer than a task.
+    /// - `NoReplacement`: none of these.
+    ///
+    /// Adds a warning to `findings` if running tasks still use an old folder that may have the only copy of its files.
+    fn reason_for_new_tasks(
         &self,
         wanted: &ServiceSpec,
         deployed: &Service,
@@ -123,16 +140,19 @@ impl FactSources<'_> {
         findings.extend(replaced_folders.warnings(name));
         let has_replaced_folder = replaced_folders.needs_new_tasks();
 
-        // A task that waits for a deleted folder lacks the permission to create it.
+        // A node does not create a deleted data folder again, unless the task has a permission for that, the "fresh
+        // start". If the new spec has the permission and no task runs, the present tasks are taken to be waiting for
+        // the folder. They were created without the permission, so only new tasks can start.
+        let may_recreate_deleted_folder = wanted.fresh_start().is_some();
         let has_running_task =
             tasks.iter().any(|task| task.service_id == deployed.id && is_running(task));
-        let awaits_folder = wanted.fresh_start().is_some() && !has_running_task;
+        let waits_for_deleted_folder = may_recreate_deleted_folder && !has_running_task;
 
         if self.options.recreated.contains(name) {
             ReplaceCause::Forced
         } else if self.sent_folders.services_without_new_image.contains(name) {
             ReplaceCause::ChangedFolder
-        } else if has_replaced_folder || awaits_folder {
+        } else if has_replaced_folder || waits_for_deleted_folder {
             ReplaceCause::ReplacedFolder
         } else if local_sources
             .is_some_and(|sources| mounts_earlier_release(deployed, tasks, &sources))

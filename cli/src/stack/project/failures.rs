@@ -22,7 +22,8 @@ use crate::logs;
 const LINES_MAX: u32 = 15;
 const SERVICES_WITH_LINES_MAX: usize = 3;
 
-/// Adds a finding for each service that has failed in a deployment, the first few with the last log lines of a task.
+/// Adds a finding for each of the `services` that has failed in a deployment, the first few with the last log lines of a
+/// task. Also adds one for each task whose `container_name` is taken by another container.
 ///
 /// `tasks` are sorted with the newest first. `before` has the changed services as they were before the deployment, which
 /// began at `since`, in nanoseconds of the leader's clock.
@@ -43,13 +44,15 @@ pub(crate) async fn examine_failures(
         failures.extend(failure_of(service, earlier, &own));
     }
 
-    // Only the first few services get log lines, so those without a serving task come first.
+    // Only the first few services get log lines. Those that are down need them most, so they are sorted to the front
+    // (`false` sorts before `true`).
     let serving = Vec::from_iter(tasks.iter().filter(|task| TaskCondition::of(task).is_serving()));
     failures.sort_by_cached_key(|(failed, _)| {
         serving.iter().any(|task| task.service_id == failed.service_id)
     });
 
-    // The findings are added before any log is read, because a node may not answer.
+    // All findings are added before any log is read. If a node does not answer and the caller stops waiting, only log
+    // lines are then missing.
     let first_failure_index = findings.len();
     let (failed_tasks, failure_findings): (Vec<_>, Vec<_>) = failures.into_iter().unzip();
     findings.extend(failure_findings);
@@ -97,22 +100,19 @@ fn taken_name(task: &Task) -> Option<Finding> {
     Some(FindingCode::NameTaken.of_service(service_name(task), remark))
 }
 
-/// Returns the task that best shows what has gone wrong with a service, and the finding about it. `tasks` are its new or
-/// restarted ones, the newest first. `earlier` is the service before the deployment.
+/// Returns the task that best shows what has gone wrong with a service, and the finding about it, or `None` if no task has
+/// a problem. `tasks` are its new or restarted ones, the newest first. `earlier` is the service before the deployment.
+///
+/// The finding normally quotes the failure. If the service has failed on new storage and runs now, it warns instead: a
+/// database, for example, may have been interrupted while it set up its volume, and does not repeat that setup.
 fn failure_of<'t>(
     service: &Service,
     earlier: Option<&Service>,
     tasks: &[&'t Task],
 ) -> Option<(&'t Task, Finding)> {
-    // The first failure is the cause of later ones.
+    // The oldest failure is preferred, because it is usually the cause of later ones.
     let first_failed =
         tasks.iter().rfind(|task| state(task) == TaskState::Failed || task.first_crash().is_some());
-    let is_blocked = |task: &Task| {
-        let condition = TaskCondition::of(task);
-        let has_obstacle = matches!(condition, TaskCondition::Unready(_))
-            || condition.is_held_by(ObstacleKind::Preparation);
-        is_wanted(task) && has_obstacle
-    };
     let rejected = tasks.iter().find(|task| state(task) == TaskState::Rejected);
     let task = first_failed.or(rejected).or_else(|| tasks.iter().find(|task| is_blocked(task)))?;
 
@@ -131,6 +131,15 @@ fn failure_of<'t>(
     let remedy = "check its data; if a volume was empty before, correct the cause, and deploy with \
                   another name for that volume";
     Some((task, FindingCode::HalfInitialised.of_service(name, statement).with_remedy(remedy)))
+}
+
+/// Whether a task should run, but is not ready or is held up while its node prepares it.
+fn is_blocked(task: &Task) -> bool {
+    let condition = TaskCondition::of(task);
+    let has_obstacle = matches!(condition, TaskCondition::Unready(_))
+        || condition.is_held_by(ObstacleKind::Preparation);
+
+    is_wanted(task) && has_obstacle
 }
 
 fn first_failure(task: &Task) -> String {

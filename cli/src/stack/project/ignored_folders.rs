@@ -28,8 +28,12 @@ const PATHS_MAX: usize = 200;
 /// No further file is recorded once this many paths are, so that files leave room for folders.
 const PATHS_FOR_FILES_MAX: usize = 100;
 
-/// Fails if a service would lose an ignored folder or file that another checkout has deployed. Otherwise returns the
-/// `ignored_folders` for the next record.
+/// Protects folders and files that Git ignores inside a read-only mount, such as `./site/media` in `./site`. A fresh clone
+/// lacks them, so deploying from it would take them away from the service.
+///
+/// Fails if this checkout has no files at such a path that another checkout has deployed, unless `--leave-data` names the
+/// service. Otherwise returns the map to store for the next deployment: each ignored path, relative to the project folder,
+/// with the checkout that has its files. `--reset-mounts` discards the stored map.
 pub(super) fn check(
     stack: &Stack,
     origin: &ProjectOrigin,
@@ -41,41 +45,56 @@ pub(super) fn check(
         Some(_) | None => BTreeMap::new(),
     };
     let project = stack.project_folder.clone().unwrap_or_default();
-    let checkout =
+    // A checkout is known by the identity of its folder, which survives a move, or else by its path.
+    let this_checkout =
         if origin.folder_identity.is_empty() { &origin.folder } else { &origin.folder_identity };
     let leaving_services = options.acceptance.service_names(&stack.name);
 
-    let mut next = recorded.clone();
+    let mut next_record = recorded.clone();
     for source in ReadSource::all(stack, &project) {
         let service = source.spec.name();
-        let may_leave = leaving_services.iter().any(|name| name == service);
+        let is_loss_accepted = leaving_services.iter().any(|name| name == service);
 
-        for (key, owner) in recorded.iter().filter(|(key, _)| source.shows(&project.join(key))) {
-            if !lacks_files(&project.join(key)) {
+        for (key, deployed_from) in &recorded {
+            let path = project.join(key);
+            let would_lose_files = source.shows(&path) && lacks_files(&path);
+            if !would_lose_files {
                 continue;
             }
-            // In the checkout that has had the files, the user has deleted them.
-            if owner != checkout && !may_leave {
+
+            // If the files were deployed from this very checkout, they are missing because the user has deleted them.
+            let is_deleted_by_user = deployed_from == this_checkout;
+            if !is_deleted_by_user && !is_loss_accepted {
                 return Err(Error::Failed(format!(
                     "nothing was deployed, because Git ignores ./{key}, and {service} would lose \
                      what another checkout has had there: copy it into this project \
                      folder, or add --leave-data {service}"
                 )));
             }
-            next.remove(key);
+            next_record.remove(key);
         }
 
-        for path in ignored_in(source.path()).iter().filter(|path| source.shows(path)) {
-            let Ok(inner) = path.strip_prefix(&project) else { continue };
-            let key = inner.display().to_string();
+        record_ignored_paths(&source, &project, this_checkout, &mut next_record);
+    }
+    Ok(next_record)
+}
 
-            let limit = if path.is_dir() { PATHS_MAX } else { PATHS_FOR_FILES_MAX };
-            if next.len() < limit || next.contains_key(&key) {
-                next.insert(key, checkout.clone());
-            }
+/// Notes in `record` that `checkout` has the paths that Git ignores in `source`. A full record gets no new paths.
+fn record_ignored_paths(
+    source: &ReadSource<'_>,
+    project: &Path,
+    checkout: &str,
+    record: &mut BTreeMap<String, String>,
+) {
+    for path in ignored_in(source.path()).iter().filter(|path| source.shows(path)) {
+        let Ok(inner) = path.strip_prefix(project) else { continue };
+        let key = inner.display().to_string();
+
+        let limit = if path.is_dir() { PATHS_MAX } else { PATHS_FOR_FILES_MAX };
+        if record.len() < limit || record.contains_key(&key) {
+            record.insert(key, checkout.to_owned());
         }
     }
-    Ok(next)
 }
 
 /// A read-only source with files in the project folder, as one service mounts it.

@@ -92,8 +92,13 @@ pub(super) fn check_reading(stack: &Stack, running: &[Service]) -> Result<(), Er
     )))
 }
 
-/// Prepares the deployment of a project: plans its mounts, builds and pushes its images and folders, rewrites its specs to
-/// use them, and collects the facts for the leader. A dry run builds, and sends nothing.
+/// Prepares the deployment of a Compose project: plans its mounts, builds and pushes its images and folders, rewrites its
+/// specs to use them, and collects the facts for the leader. A dry run builds, and sends nothing. A plain stack, which has no
+/// project folder, only gets a few checks.
+///
+/// An anonymous path is a path in a container that gets a volume without a name, as with `VOLUME /data` in a Dockerfile.
+/// The mounts depend on those paths, but are planned before the images are built. So the first pass assumes the paths of
+/// the last deployment, and a second pass follows if the real images need other volumes.
 pub(super) async fn prepare(
     client: &mut Client,
     stack: &mut Stack,
@@ -106,24 +111,25 @@ pub(super) async fn prepare(
         return prepare_plain_stack(client, stack, running, options, findings).await;
     }
 
-    let written = Box::new(stack.clone());
-    let earlier_findings = findings.len();
+    // A second pass starts again from this state.
+    let stack_as_written = Box::new(stack.clone());
+    let earlier_findings_count = findings.len();
     let anonymous = Box::new(AnonymousPaths::new(stack, running, stored, options));
 
-    let assumed = anonymous.assign(&BTreeMap::new());
-    assumed.apply(stack, findings);
+    let no_images_yet = BTreeMap::new();
+    let assumed_volumes = anonymous.assign(&no_images_yet);
+    assumed_volumes.apply(stack, findings);
     let mut prepared =
         Box::pin(prepare_project(client, stack, running, stored, options, findings)).await?;
 
-    // The mounts are planned before the images are built. If these declare other volumes than the last ones, and that
-    // changes a mount, the plan is made again.
-    let images = Box::pin(anonymous.images(client, stack, &prepared.facts, &assumed)).await?;
-    let assigned = anonymous.assign(&images);
-    anonymous.check(&assigned, stack)?;
-    if assigned != assumed {
-        *stack = *written;
-        findings.truncate(earlier_findings);
-        assigned.apply(stack, findings);
+    let images =
+        Box::pin(anonymous.images(client, stack, &prepared.facts, &assumed_volumes)).await?;
+    let needed_volumes = anonymous.assign(&images);
+    anonymous.check(&needed_volumes, stack)?;
+    if needed_volumes != assumed_volumes {
+        *stack = *stack_as_written;
+        findings.truncate(earlier_findings_count);
+        needed_volumes.apply(stack, findings);
         prepared =
             Box::pin(prepare_project(client, stack, running, stored, options, findings)).await?;
     }
@@ -132,7 +138,11 @@ pub(super) async fn prepare(
     Ok(prepared)
 }
 
-/// Prepares a project whose anonymous paths have their volumes.
+/// Brings the files and images of a Compose project into the cluster, rewrites the specs in `stack` to use them, and returns
+/// the facts that the leader needs for its plan. Fails if the deployment would use the wrong data or lose some.
+///
+/// `running` are the deployed services, and `stored` is what the leader has kept from earlier deployments. The caller has
+/// already added the volumes without a name to the specs.
 async fn prepare_project(
     client: &mut Client,
     stack: &mut Stack,
@@ -147,13 +157,17 @@ async fn prepare_project(
     let tasks = objects::tasks(client, running).await?;
     let deployed = Deployed { services: running, tasks: &tasks };
 
+    // Refuse a copy of the project folder, and a clone that lacks deployed files.
     let local = LocalData::new(client, &folder, &stored.places, options).with_read_paths(running);
     if !options.mounts.reset_mounts {
         local.check_not_copied(&tasks)?;
     }
     let ignored_folders = ignored_folders::check(stack, &local.origin, stored, options)?;
 
+    // Search the mounted files for host names while the specs still have their local paths.
     let names_in_files = peer_names::find(stack);
+
+    // Plan how each mounted path reaches its service: directly, as a secret, or as a folder that is sent.
     let mut request = preparation::request(stack, &local, stored, options);
     let plan = Box::pin(preparation::apply(client, stack, &mut request, findings)).await?;
     external_volumes::check(client, stack, findings).await?;
@@ -161,27 +175,27 @@ async fn prepare_project(
     Box::pin(sent::warn_of_kept_files(client, stack, &plan, findings)).await?;
 
     let mut sent_folders = SentFolders::new(&plan, options)?;
-    if !stack.builds.is_empty() || !plan.folders.is_empty() {
+    let may_push = !stack.builds.is_empty() || !plan.folders.is_empty();
+    if may_push {
         rights::check_before_push(client, stack, running).await?;
     }
 
+    // Push the images, and then the folders, which travel as images too.
     let mut images = ProjectImages::new(client, &pusher, options.manner.dry_run);
-    images.build_as_asked(stack, running, options).await?;
-    Box::pin(images.assign_named_images(stack, deployed, options)).await?;
-    Box::pin(images.assign_mounted_images(stack, running, options.image_resolution())).await?;
+    Box::pin(build_and_assign_images(&mut images, stack, deployed, options)).await?;
     sent_folders.send(&mut images, stack, &plan, running).await?;
     if options.is_for_run {
-        let role = || run_checkout::role_of(&folder, stored);
-        sent_folders.check_for_run(images.client, running, role).await?;
+        let role_of_checkout = || run_checkout::role_of(&folder, stored);
+        sent_folders.check_for_run(images.client, running, role_of_checkout).await?;
     }
     findings.append(&mut images.findings);
 
+    // Plan the volumes that the images declare with `VOLUME`.
     let mut image_volumes = ImageVolumes::default();
     for image in &images.used {
         image_volumes.add_image(image);
     }
     image_volumes.plan(client, stack, running).await?;
-
     findings.append(&mut image_volumes.findings);
 
     let sources = FactSources {
@@ -195,10 +209,24 @@ async fn prepare_project(
     };
     let mut facts = sources.collect(client, findings).await?;
     let data = local.into_facts(stack, stored.data.as_deref(), options);
-    let images = image_volumes.known_paths(stack);
-    facts.data = Some(Box::new(DataFacts { images, ignored_folders, ..data }));
+    let declared_paths = image_volumes.known_paths(stack);
+    facts.data = Some(Box::new(DataFacts { images: declared_paths, ignored_folders, ..data }));
 
     Ok(PreparedProject { request: Some(request), image_volumes, sent_folders, facts })
+}
+
+/// Builds the images that the flags ask for, and writes into each spec the images that its service runs and mounts.
+async fn build_and_assign_images(
+    images: &mut ProjectImages<'_>,
+    stack: &mut Stack,
+    deployed: Deployed<'_>,
+    options: &DeployOptions,
+) -> Result<(), Error> {
+    let running = deployed.services;
+
+    images.build_as_asked(stack, running, options).await?;
+    Box::pin(images.assign_named_images(stack, deployed, options)).await?;
+    Box::pin(images.assign_mounted_images(stack, running, options.image_resolution())).await
 }
 
 async fn prepare_plain_stack(

@@ -164,14 +164,17 @@ fn archive_of_file<W: Write>(file: &Path, output: W) -> io::Result<W> {
     archive.into_inner()
 }
 
-/// Lists the entries of a folder with the hash of each file, and computes the digest of that listing.
+/// Lists everything in a folder, at any depth, with the hash of each file and the target of each link. Also returns the
+/// digest of that listing, which changes whenever the content does. Fails if an entry cannot be read, or if there are more
+/// than `ENTRIES_MAX`.
 pub(super) fn content(folder: &Path) -> io::Result<FolderContent> {
     let mut entries = Vec::new();
     walk(folder, &[], |entry| {
+        // `walk` names entries as in an archive, below the top folder `FILL_FOLDER`. The listing has relative paths.
         let name =
             entry.name.strip_prefix(FILL_FOLDER).unwrap_or(&entry.name).as_os_str().as_bytes();
-        // The listing has no entry for the folder itself.
-        if name.is_empty() {
+        let is_top_folder = name.is_empty();
+        if is_top_folder {
             return Ok(());
         }
         if entries.len() == ENTRIES_MAX {

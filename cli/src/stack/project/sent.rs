@@ -18,7 +18,11 @@ use swarm_client::{Client, Error};
 
 use super::pack::{self, SecretFile};
 
-/// Adds a secret for each sent file to a stack. Services that mount the same file share its secret.
+/// Turns each file or read-only folder that `plan` sends to the cluster, such as `./nginx.conf`, into a secret of the
+/// stack, and mounts that secret in its service. Services that mount the same file share its secret.
+///
+/// If this checkout has no files at a source, the plan may keep the secret of an earlier deployment, which is then only
+/// referred to. Fails if a source cannot be read, or is too large for a secret.
 pub(super) fn add_secrets(
     stack: &mut Stack,
     plan: &Preparation,
@@ -26,6 +30,7 @@ pub(super) fn add_secrets(
 ) -> Result<(), Error> {
     let mut secrets = BTreeMap::new();
     for sent in &plan.files {
+        // Folders inside the source that other mounts hide are packed empty.
         let covered = covered_folders(stack, plan, sent);
         let name = match &sent.kept {
             Some(kept) => kept.name.clone(),
@@ -43,17 +48,11 @@ pub(super) fn add_secrets(
         let SecretFile { data, is_packed, file, private_path } = packed;
 
         let container = spec.container_mut().expect("every service of a stack has one");
-        // The node makes the container's user the owner of a file that not everyone may read. That does not help if the
-        // container starts as root and switches to another user.
-        if container.user.is_empty()
-            && let Some(path) = private_path
-        {
-            let statement = format!("not everyone may read {}", path.display());
-            let remedy = "if the container switches from root to another user, run `chmod a+rX` on that \
-                 path, or set `user`";
-            let finding = FindingCode::FileUnreadable.of_service(&sent.service, statement);
-            findings.push(finding.with_remedy(remedy));
+        let sets_user = !container.user.is_empty();
+        if !sets_user && let Some(path) = private_path {
+            findings.push(unreadable_file_warning(&sent.service, &path));
         }
+        // A folder, or a file that is empty or large, travels as an archive that the node unpacks.
         if is_packed {
             let unpack = Instruction::Unpack { target: &sent.target };
             container.add_instruction(unpack).map_err(|error| place.diagnostic(error))?;
@@ -64,8 +63,9 @@ pub(super) fn add_secrets(
             ..Default::default()
         });
 
-        if sent.kept.is_some() {
-            // The deployment only looks up an external secret, and writes no version of it.
+        let keeps_deployed_secret = sent.kept.is_some();
+        if keeps_deployed_secret {
+            // Declaring the secret as external makes the deployment look it up, and leave its data as it is.
             stack.secrets.external.push(Declared { place: place.clone(), value: name });
         } else {
             let value = secret_spec(&stack.name, &name, data);
@@ -75,6 +75,16 @@ pub(super) fn add_secrets(
 
     stack.secrets.own.extend(secrets.into_values());
     Ok(())
+}
+
+/// Warns that a service without `user` may be unable to read a file that not everyone may read. The node makes the
+/// container's user its owner. That does not help if the container starts as root and switches to another user.
+fn unreadable_file_warning(service: &str, path: &Path) -> Finding {
+    let statement = format!("not everyone may read {}", path.display());
+    let remedy = "if the container switches from root to another user, run `chmod a+rX` on that \
+                  path, or set `user`";
+
+    FindingCode::FileUnreadable.of_service(service, statement).with_remedy(remedy)
 }
 
 /// Warns of each source whose deployed secret is kept, unless that secret is as empty as the source.

@@ -167,13 +167,19 @@ pub(super) fn stop_first_note(spec: &ServiceSpec) -> Finding {
     FindingCode::StopFirst.of_service(spec.name(), statement)
 }
 
-/// Returns findings about the volumes that the image of a service declares at `paths`: what each means for the service,
-/// and whether it hides a part of another mount.
+/// Returns findings about the volumes that the image of a service declares at `paths`, with `VOLUME` in its Dockerfile.
+/// A path at which the spec mounts something itself gets none.
+///
+/// Each other path gets a note on what becomes of its data. It also gets a warning if it lies inside another mount: with
+/// `./db` mounted at `/var/lib` and a volume at `/var/lib/mysql`, the data goes to that volume and not to `./db`.
 pub(super) fn describe(spec: &ServiceSpec, paths: &[String]) -> Vec<Finding> {
     let name = spec.name();
 
-    // A hook that shares the volumes of its service needs no findings: those of the service cover them.
-    if spec.compose.as_ref().is_some_and(|compose| compose.hook_volumes.is_some()) {
+    // A hook is a job that runs at the start or stop of another service. If it uses the volumes of that service, the
+    // findings about that service cover them.
+    let is_hook_with_shared_volumes =
+        spec.compose.as_ref().is_some_and(|compose| compose.hook_volumes.is_some());
+    if is_hook_with_shared_volumes {
         return Vec::new();
     }
 
@@ -183,6 +189,7 @@ pub(super) fn describe(spec: &ServiceSpec, paths: &[String]) -> Vec<Finding> {
         let statement = format!("{path} is a volume of its image, {effect}");
         findings.push(FindingCode::ImageVolume.of_service(name, statement));
 
+        // A tmpfs around the path needs no warning, because the user expects it to keep no data.
         let outer = spec.task.as_ref().and_then(|task| task.mount_around(path));
         if let Some(outer) = outer.filter(|mount| mount.r#type() != Type::Tmpfs) {
             let statement = format!(

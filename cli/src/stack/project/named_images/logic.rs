@@ -214,30 +214,38 @@ pub(super) struct ImagePlan<'c> {
     pub(super) choice: ImageChoice<'c>,
 }
 
-/// Chooses the image of a service. `build` is the local image, if it is from no registry and fits the nodes.
+/// Decides what a name such as `app:1` means for a service: a build on this machine, the deployed image, or the image in
+/// the registry. If the result has `asks_registry`, the caller tries the registry first, and uses `choice` only if that fails.
+///
+/// `build` is the image of that name on this machine, if it is from no registry and fits the nodes. `deployed` is what the
+/// service runs under that name now.
 pub(super) fn choose<'c>(
     build: Option<&'c LocalImage>,
     deployed: &'c DeployedImage,
     resolution: ImageResolution,
 ) -> ImagePlan<'c> {
+    // With `Always`, the user wants the image to which the tag points in the registry now.
     let follows_tag = resolution == ImageResolution::Always;
     let as_named = ImagePlan { asks_registry: false, choice: ImageChoice::AsNamed };
 
     match (build, deployed) {
-        // Another machine has built the deployed image, or the files have dropped its `build`.
+        // The service runs a build that this machine lacks, for example one from another machine. The service keeps it,
+        // unless the registry has the name.
         (None, DeployedImage::Cluster(pinned)) => ImagePlan {
             asks_registry: resolution != ImageResolution::Never,
             choice: ImageChoice::Deployed(pinned),
         },
         // Without a build, here or in the cluster, the name means the image in the registry.
         (None, _) => as_named,
-        // A failed look-up never replaces a registry's digest.
+        // The service runs the registry's image and follows its tag. The local build is no fallback here, or an outage
+        // of the registry would switch the service to that build.
         (Some(_), DeployedImage::Registry { .. }) if follows_tag => as_named,
         // A local build that is older than the deployed image must not downgrade the service.
         (Some(build), DeployedImage::Registry { since, .. }) if build.named_at < *since => {
             ImagePlan { asks_registry: false, choice: ImageChoice::NewerThanLocal }
         }
-        // Release 0.3 has deployed the name, and no build has followed. A push would replace the tasks for nothing.
+        // The service was deployed without a digest, as release 0.3 did. Its tasks are newer than the local build, so they
+        // are taken to run it already. Pushing the build would change the spec, and replace them for nothing.
         (Some(build), DeployedImage::Unpinned { running_since: Some(since) })
             if build.named_at < *since =>
         {

@@ -44,8 +44,9 @@ pub(super) struct Deployed<'d> {
 }
 
 impl ProjectImages<'_> {
-    /// Writes into the spec of each service whose image has no digest the image that its name stands for. An image that
-    /// the project has built under that name comes first, so the builds must be done.
+    /// Decides which image each service gets that has only a name such as `app:1`, without a digest, and writes it into the
+    /// spec. An image that this command has built under that name comes first, so the builds must be done. A spec whose name
+    /// simply means the image in the registry may stay unchanged, and is pinned to a digest later.
     pub(super) async fn assign_named_images(
         &mut self,
         stack: &mut Stack,
@@ -62,11 +63,14 @@ impl ProjectImages<'_> {
                 continue;
             }
 
+            // `Changed` asks the registry only for a new image name. Two kinds of services deviate from that.
             let resolution = match options.image_resolution() {
+                // The service has `pull_policy: always`, or `swarmctl pull` has fetched a new image for it.
                 ImageResolution::Changed if stack.pulled_always.contains(spec.name()) => {
                     ImageResolution::Always
                 }
-                // With `--no-build`, the registry's image of the same name must not replace a deployed build.
+                // The service has a `build` that was skipped, as with `--no-build`. An unrelated image of the same name
+                // in the registry must not replace the deployed build.
                 ImageResolution::Changed if stack.builds.contains_key(spec.name()) => {
                     ImageResolution::Never
                 }
@@ -84,6 +88,9 @@ impl ProjectImages<'_> {
 
     /// Writes the image into the spec of a service whose image name no build of this deployment has produced. `local` is
     /// the image that this machine has under that name.
+    ///
+    /// [`Self::choose_and_assign`] normally decides. Unless `resolution` is `Always`, two cases keep the image that runs:
+    /// `swarmctl run` with an unchanged local image, and the correction of a mistyped tag.
     async fn assign_unbuilt_image(
         &mut self,
         spec: &mut ServiceSpec,
@@ -93,14 +100,15 @@ impl ProjectImages<'_> {
         options: &DeployOptions,
     ) -> Result<(), Error> {
         let running = deployed.services.iter().find(|running| name(running) == spec.name());
-        // If this deployment corrects a mistyped tag, the image of the tasks that still serve counts as deployed.
+        // After a failed update from `app:1` to the mistyped `app:11`, the old tasks still serve. If the files are back at
+        // `app:1`, this is the service as those tasks know it, and their image counts as the deployed one.
         let before_mistake =
             running.and_then(|running| logic::before_mistake(running, spec, deployed.tasks));
         let deployed_image =
             DeployedImage::of(before_mistake.as_ref().or(running), spec, deployed.tasks);
         let follows_tag = resolution == ImageResolution::Always;
 
-        // `swarmctl run` reuses the deployed image if that was pushed from the local image.
+        // `swarmctl run` saves the slow export and push if the deployed image was pushed from this same local image.
         if options.is_for_run
             && !follows_tag
             && let Some(stored) = self.deployed_copy(local, &deployed_image)
@@ -111,7 +119,8 @@ impl ProjectImages<'_> {
 
         self.choose_and_assign(spec, local, &deployed_image, resolution).await?;
 
-        // The corrected name keeps the digest of the serving tasks. A new look-up could find another digest.
+        // After the correction of a tag, use the digest of the serving tasks. A look-up of the tag could find a newer
+        // image, which would replace those tasks.
         let still_lacks_digest = is_only_named(spec);
         if still_lacks_digest
             && !follows_tag
@@ -134,8 +143,13 @@ impl ProjectImages<'_> {
         local?.was_pushed_as(stored).then(|| stored.clone())
     }
 
-    /// Chooses the image that the name in `spec` stands for, and writes it into `spec`. An image that an admin has pushed
-    /// under that name wins, unless the local build is newer. Otherwise [`logic::choose`] decides.
+    /// Chooses the image that the name in `spec` stands for, and writes it into `spec`. The first of these applies:
+    ///
+    /// 1. An image that an admin has pushed to the cluster under that name, unless the build on this machine is newer.
+    /// 2. The image in the registry, if [`logic::choose`] says to look there, and the look-up succeeds.
+    /// 3. The choice of [`logic::choose`]: the local build, the deployed image, or the unchanged name.
+    ///
+    /// `local` is the image of that name on this machine, and `deployed` is what the service runs under that name.
     async fn choose_and_assign(
         &mut self,
         spec: &mut ServiceSpec,
@@ -147,10 +161,10 @@ impl ProjectImages<'_> {
         let build = self.usable_local_build(spec, local, deployed).await;
 
         let wanted = stored_name(&named);
-        let is_pushed = |stored: &&StoredImage| {
+        let is_pushed_by_admin = |stored: &&StoredImage| {
             stored.name == wanted.name && stored.admin_tags.contains(&wanted.tag)
         };
-        if let Some(pushed) = self.pusher.stored.iter().find(is_pushed)
+        if let Some(pushed) = self.pusher.stored.iter().find(is_pushed_by_admin)
             && build.is_none_or(|build| !build.is_newer_than(pushed))
         {
             self.assign_by_name(pushed, spec);
@@ -164,6 +178,7 @@ impl ProjectImages<'_> {
                     found.apply(spec);
                     return Ok(());
                 }
+                // The user has asked for the newest image of the registry, and must learn that it is not used.
                 Err(error) if resolution == ImageResolution::Always => {
                     let message = format!("cannot look up {named}: {error}");
                     self.findings.push(FindingCode::ImageUnresolved.about(spec.name(), message));
@@ -176,7 +191,9 @@ impl ProjectImages<'_> {
         Box::pin(self.apply_choice(choice, spec)).await
     }
 
-    /// Writes the chosen image into `spec`, and tells the user about it. A local build is pushed first.
+    /// Carries out the choice of an image for a service. A local build is pushed to the cluster and written into `spec`, and a
+    /// deployed build is written into `spec` again. The other two choices mean the image in the registry, and leave `spec`
+    /// unchanged. A finding tells the user about each choice but the ordinary one, `AsNamed`.
     async fn apply_choice(
         &mut self,
         choice: ImageChoice<'_>,
@@ -217,8 +234,9 @@ impl ProjectImages<'_> {
         Ok(())
     }
 
-    /// Returns the local image if the nodes cannot pull it from a registry, and it is for their platform. A build for
-    /// another platform is reported as a finding.
+    /// Returns `local`, the image that this machine has under the name in `spec`, if it is a build that can be sent to the
+    /// nodes. Returns `None` if there is no such image, if the nodes can pull it from a registry, or if it is for another
+    /// platform than theirs. Only the last case adds a finding.
     async fn usable_local_build<'l>(
         &mut self,
         spec: &ServiceSpec,
@@ -229,6 +247,7 @@ impl ProjectImages<'_> {
         let is_build = match &local.origin {
             Origin::Built => true,
             Origin::Registry => false,
+            // An engine with the containerd image store does not tell a build from a pulled image.
             Origin::Unknown { pinned } => self.must_be_sent(pinned, spec, deployed).await,
         };
         if !is_build {
@@ -250,7 +269,9 @@ impl ProjectImages<'_> {
         Some(local)
     }
 
-    /// Whether a local image with a digest must be sent, because the nodes may be unable to pull it.
+    /// Whether a local image of unknown origin must be sent to the cluster, because the nodes may be unable to pull it. The
+    /// containerd image store gives a digest to builds and pulled images alike, so `pinned` (`NAME@DIGEST`) may be in no
+    /// registry. `deployed` is what the service runs under that name now.
     async fn must_be_sent(
         &self,
         pinned: &str,
@@ -261,7 +282,8 @@ impl ProjectImages<'_> {
         if deployed.has_digest_of(pinned) {
             return false;
         }
-        // An image that was sent while its registry was down must not be replaced when that registry returns.
+        // The service runs an image that was sent before, perhaps only because the registry was down. Switching to the
+        // registry now would change the spec, and replace the tasks although the image is the same.
         if matches!(deployed, DeployedImage::Cluster(_)) {
             return true;
         }
@@ -269,18 +291,20 @@ impl ProjectImages<'_> {
         match self.client.resolve_image(pinned, pinning::credentials(spec)).await {
             // The registry has the image, so the nodes can pull it.
             Ok(_) => return false,
-            // The registry answers, so it has deleted the image if it ever had it.
+            // The registry says that it lacks the image.
             Err(error) if is_absence(&error) => return true,
-            // The registry gives no clear answer, so the records of the local engine decide below.
+            // The registry gives no clear answer, for example because it is down.
             Err(_) => {}
         }
 
-        // The engine records a source for each pulled image, but also for a build that was used in a `FROM`. So that record
-        // counts only for a service that runs an image from this registry.
-        if !matches!(deployed, DeployedImage::Registry { .. }) {
+        // The local engine notes the registry from which it has pulled an image. But it makes the same note for a build
+        // that was used in a `FROM`, so the note is trusted only if the service already runs an image from the registry.
+        let runs_image_from_registry = matches!(deployed, DeployedImage::Registry { .. });
+        if !runs_image_from_registry {
             return true;
         }
 
+        // The note is in the index of the exported image. If that cannot be read, the service stays with the registry.
         let named = image(spec.task.as_ref());
         let index = local_engine::exported_index(named).await;
         index.is_some_and(|index| !logic::is_from_registry(named, &index))

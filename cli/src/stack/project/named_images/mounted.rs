@@ -21,8 +21,11 @@ use crate::{
 };
 
 impl ProjectImages<'_> {
-    /// Rewrites the image mounts of each service: a name that stands for a build or a local image is replaced by that
-    /// image in the cluster. The facts of the service record the name as written.
+    /// Rewrites the mounts with `type: image` of each service. If the mounted name, such as `assets:1`, stands for a build or an
+    /// image of this machine, the mount gets the reference of that image in the cluster.
+    ///
+    /// The name as written is kept in the facts of the service, a part of its spec. The next deployment reads it there to
+    /// find out which image is deployed under that name.
     pub(crate) async fn assign_mounted_images(
         &mut self,
         stack: &mut Stack,
@@ -30,6 +33,7 @@ impl ProjectImages<'_> {
         resolution: ImageResolution,
     ) -> Result<(), Error> {
         for service in &mut stack.services {
+            // The mounts are read from this copy while the spec itself is rewritten.
             let in_files = service.spec.clone();
             let Some(as_written) = in_files.container() else { continue };
             let Some(container) = service.spec.container_mut() else { continue };
