@@ -107,8 +107,11 @@ pub(super) async fn run(
     Ok(ended)
 }
 
-/// Submits a command to the leader, shows its progress, and returns it once it has ended. For a large project, the
-/// leader stores only the next part of the command, and the result has `is_partial` set.
+/// Submits a command such as `stop` to the leader, shows its progress, and returns it once it has ended. Fails with all
+/// errors of its steps, if there are any.
+///
+/// For a large project, the leader executes only a part of the command. The result then has `is_partial` set, and the
+/// caller must submit the request again for the next part.
 async fn run_part(
     client: &mut Client,
     request: &CommandRequest,
@@ -121,7 +124,8 @@ async fn run_part(
         Err(error) => return Err(explain_refusal(client, error).await),
     };
 
-    // The flag is read from the first answer, because a leader of release 0.6 that continues the command drops it.
+    // Remember the flag now. If a manager of release 0.6 becomes the leader meanwhile, it stores the command without
+    // this field, which it does not know.
     let is_partial = stored.is_partial;
     if is_partial {
         text::report_line(

@@ -88,19 +88,10 @@ enum ConfigFormat {
 }
 
 impl ShowConfig {
-    /// Loads and checks the compose files, and prints the project or the part of it that the flags select.
+    /// Loads the compose files, checks that they could be deployed, and prints the project, or a list such as
+    /// `--services`. `--output` writes to a file instead, and `--quiet` only checks.
     pub(crate) fn run(&self, files: &ProjectFiles) -> Result<(), Error> {
-        // `--hash` selects services too, and its value `*` means all of them.
-        let hashed = self.part.hash.iter().filter(|key| *key != "*");
-        let keys = Vec::from_iter(self.selected.keys.iter().chain(hashed).cloned());
-        let options = Options {
-            has_only_named: !keys.is_empty(),
-            named_services: keys,
-            keeps_variables: self.no_interpolate || self.part.variables,
-            skips_env_files: self.no_env_resolution,
-            ..files.options()?
-        };
-
+        let options = self.load_options(files)?;
         let mut project = self.load(files, &options)?;
         if !self.no_normalize {
             project.normalize();
@@ -114,9 +105,10 @@ impl ShowConfig {
         }
         let mut page = self.page(&project);
 
-        // Values with unresolved variables cannot be checked. The list of images needs the checked stack in any case.
-        let is_checked = !self.no_consistency && !options.keeps_variables;
-        if is_checked || self.part.images {
+        // A value that still contains a variable, such as `${PORT}`, cannot be checked.
+        let needs_check = !self.no_consistency && !options.keeps_variables;
+        // The names of the images come from the stack that the check produces, so `--images` always checks.
+        if needs_check || self.part.images {
             let name = project.name().expect("a project has a name").to_owned();
             let stack = checked_stack(project, &name)?;
             text::findings::print_all(&file_findings(&stack));
@@ -134,6 +126,20 @@ impl ShowConfig {
             }),
             None => text::print(&page),
         }
+    }
+
+    /// Returns how the flags want the compose files to be read: which services, and which values stay unresolved.
+    fn load_options(&self, files: &ProjectFiles) -> Result<Options, Error> {
+        // `--hash` selects services too, and its value `*` means all of them.
+        let hashed = self.part.hash.iter().filter(|key| *key != "*");
+        let keys = Vec::from_iter(self.selected.keys.iter().chain(hashed).cloned());
+        Ok(Options {
+            has_only_named: !keys.is_empty(),
+            named_services: keys,
+            keeps_variables: self.no_interpolate || self.part.variables,
+            skips_env_files: self.no_env_resolution,
+            ..files.options()?
+        })
     }
 
     /// Reads the files. The name of a service may be a mistyped subcommand, so an error also points to those.

@@ -88,8 +88,10 @@ pub(crate) struct RemoveStopped {
     volumes: bool,
 }
 
-/// Removes the services that are stopped or have ended, and with `--stop` the running ones too. Asks first, unless
-/// `--force` is given. Their networks and named volumes stay.
+/// Implements `rm`: removes the services that are stopped or have ended, and with `--stop` the running ones too. Asks
+/// first, unless `--force` is given. If there is no such service, it only says so.
+///
+/// Their networks and named volumes stay. `--volumes` also deletes their anonymous volumes.
 pub(super) async fn remove_stopped(
     flags: RemoveStopped,
     files: ProjectFiles,
@@ -107,7 +109,7 @@ pub(super) async fn remove_stopped(
     let planned = command_runner::plan(&mut project.client, &request).await?;
     progress.show_findings(&planned.findings);
 
-    // The leader's plan tells which of the candidates it would remove.
+    // Only the leader decides which candidates count as stopped: its plan has a step for each of those.
     let mut services = project.services.clone();
     services.retain(|service| planned.steps().any(|step| step.id == service.id));
     if services.is_empty() {
@@ -116,12 +118,14 @@ pub(super) async fn remove_stopped(
     }
 
     if !flags.force {
+        // The job of a hook, such as `pre_start`, is removed with its service, so the question does not list it.
         let without_hooks =
             services.iter().filter(|service| spec_of(service).hook_owner().is_none());
         let keys = Vec::from_iter(without_hooks.map(|service| project.key_of(service)));
         confirm_removal(&format!("Remove {}?", keys.join(", ")), "add --force").await?;
     }
 
+    // Narrow the request to these services, so that one that stops after the question is not removed unasked.
     request.services = services.iter().map(|service| name(service).to_owned()).collect();
     if flags.volumes {
         request.files = files_for_anonymous_volumes(&files, &services)?;
@@ -152,8 +156,8 @@ fn files_for_anonymous_volumes(
     Ok(Some(request::project_from_files(&stack)))
 }
 
-/// Removes the stack of a project, or some of its services. With `-p`, the compose files are needed only for `--volumes`
-/// and `--profile`.
+/// Implements `down`: has the leader remove a project, or the services that names, profiles or `-f` select. `--volumes`
+/// also deletes their volumes, after a question. `--rmi` then removes their images from this machine.
 pub(super) async fn run(
     flags: DownProject,
     files: ProjectFiles,
@@ -163,6 +167,7 @@ pub(super) async fn run(
     let mut project = DeployedProject::open(&files, connection).await?;
     let mut findings = Vec::new();
     let stored = objects::stored_stack(&mut project.client, &project.name).await?;
+    // The record tells which compose file has defined each deployed service.
     let record = stored.data.unwrap_or_default();
 
     let with_orphans = flags.remove_orphans || files.has_switch("COMPOSE_REMOVE_ORPHANS");
@@ -172,6 +177,7 @@ pub(super) async fn run(
         SelectedPart::Services(services) => (Scope::NamedServices, services),
     };
 
+    // Read the names now, so that a mistake in the files stops the command before it removes anything.
     let images =
         flags.rmi.map(|kind| image_names(kind, &files, &flags.services.keys)).transpose()?;
 
@@ -188,13 +194,16 @@ pub(super) async fn run(
     progress.show_findings(&findings);
 
     if flags.volumes {
-        let part = (scope == Scope::NamedServices).then_some(removed.as_slice());
-        request.files = files_for_volumes(&files, part)?;
+        // The leader learns from the compose files which volumes belong to the removed services.
+        let is_partial_removal = scope == Scope::NamedServices;
+        request.files =
+            files_for_volumes(&files, is_partial_removal.then_some(removed.as_slice()))?;
         add_volumes(&mut project.client, &mut request, verb, &progress, flags.yes).await?;
     }
 
     let completed = command_runner::run(&mut project.client, &request, &progress).await?;
-    // The steps for revisions and volumes have no ID, and do not count as objects of the stack.
+    // A step that removes an object of the cluster, such as a service or a network, has its ID. The other steps delete
+    // volumes or the history of deployments.
     let has_found_objects = completed.steps().any(|step| !step.id.is_empty());
     if scope == Scope::WholeProject && !has_found_objects {
         text::report_line(format!("Nothing found in stack: {}", project.name));

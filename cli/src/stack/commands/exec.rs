@@ -151,7 +151,11 @@ pub(super) async fn running_task(
     })
 }
 
-/// Waits while a rollout has yet to start a task of a service's present spec, because `up --detach` returns before that.
+/// Waits until a task with the present spec of `service` has started its container. `up --detach` returns before that,
+/// so an `exec` right after it would find no container, or an outdated one.
+///
+/// Returns at once for a job, and for a service that is stopped or has no replicas. Also returns as soon as no rollout
+/// is in progress. The caller sets the time limit.
 async fn await_first_task(project: &mut DeployedProject, service: &Service) -> Result<(), Error> {
     let spec = spec_of(service);
     if spec.is_stopped() || spec.is_job() || spec.replicas() == Some(0) {
@@ -163,7 +167,8 @@ async fn await_first_task(project: &mut DeployedProject, service: &Service) -> R
         let mut tasks = objects::tasks(&mut project.client, slice::from_ref(service)).await?;
         tasks.retain(|task| task.spec == spec.task && is_wanted(task));
         let has_started = match tasks.iter().map(state).max() {
-            // A task stays STARTING until it is healthy, although its container runs much earlier.
+            // A task stays STARTING until it is healthy, although its container runs much earlier. So assume that the
+            // container runs once the task has been in this state for `CONTAINER_START_TIME`.
             Some(TaskState::Starting) => {
                 starting_since.get_or_insert_with(Instant::now).elapsed() >= CONTAINER_START_TIME
             }

@@ -117,8 +117,8 @@ impl BuildProject {
     }
 }
 
-/// Builds the images of the selected services, and pushes them to the cluster. With `--push`, it also pushes them to
-/// their registries.
+/// Builds the images of the selected services on this machine, and sends them to the cluster. With `--push`, it also
+/// pushes them to their registries. Only warns if no service has the key `build`.
 pub(super) async fn build(
     flags: BuildProject,
     files: ProjectFiles,
@@ -136,10 +136,12 @@ pub(super) async fn build(
 
     let client = &mut connection.open().await?;
     let pusher = Pusher::new(client, flags.selection.quiet).await?;
-    let mut images = ProjectImages::new(client, &pusher, false);
+    let is_dry_run = false;
+    let mut images = ProjectImages::new(client, &pusher, is_dry_run);
     images.build(&mut stack, BuildOutput::Always).await?;
 
     if !flags.build_arg.is_empty() {
+        // A plain `up` would replace these images by ones that are built without the arguments.
         let finding =
             FindingCode::IneffectiveFlag.general("`up` builds again, without --build-arg");
         text::findings::print(&[
@@ -194,8 +196,11 @@ fn warn_of(failures: &[Error]) {
     text::findings::print_all(&FindingCode::ImageUnresolved.for_each_of(&texts));
 }
 
-/// Looks up the images of the selected services in their registries, and records those services, so that the next `up`
-/// deploys what their tags point to then. Nothing is downloaded. A failed look-up does not stop the others.
+/// Implements `pull`, which downloads nothing: nodes fetch their images themselves.
+///
+/// Asks the registries what the tag of each selected service, such as `nginx:1`, points to. Saves the names of the
+/// services whose tags were found, so that the next `up` looks those up again instead of keeping the deployed images.
+/// Failed look-ups are reported together at the end.
 pub(super) async fn pull(
     flags: PullProject,
     files: ProjectFiles,
@@ -205,8 +210,9 @@ pub(super) async fn pull(
     let client = &mut connection.open().await?;
     let mut pulled = PulledServices::load(client, &stack.name).await?;
     let deployed = objects::services(client, &stack.name).await?;
-    let is_wanted = |spec: &&ServiceSpec| match flags.policy {
+    let is_selected_by_policy = |spec: &&ServiceSpec| match flags.policy {
         PullPolicy::Always => true,
+        // An image counts as missing if no deployed service uses it.
         PullPolicy::Missing => {
             deployed.iter().all(|service| named_image(spec_of(service)) != named_image(spec))
         }
@@ -214,14 +220,8 @@ pub(super) async fn pull(
     };
 
     let mut errors = Vec::new();
-    for spec in stack.services.iter().map(|service| &service.spec).filter(is_wanted) {
-        let named = image(spec.task.as_ref());
-        let is_built = stack
-            .builds
-            .values()
-            .any(|build| stored_name(&build.value.image) == stored_name(named));
-        let has_no_tag_to_look_up = is_built || is_host(named) || pinning::has_digest(spec);
-        if has_no_tag_to_look_up {
+    for spec in stack.services.iter().map(|service| &service.spec).filter(is_selected_by_policy) {
+        if !has_tag_in_registry(&stack, spec) {
             continue;
         }
 
@@ -232,7 +232,10 @@ pub(super) async fn pull(
                 }
                 pulled.names.insert(spec.name().to_owned());
             }
-            Err(error) => errors.push(Error::Failed(format!("cannot look up {named}: {error}"))),
+            Err(error) => {
+                let named = image(spec.task.as_ref());
+                errors.push(Error::Failed(format!("cannot look up {named}: {error}")));
+            }
         }
     }
 
@@ -243,4 +246,14 @@ pub(super) async fn pull(
         Error::combined(errors)?
     }
     Ok(())
+}
+
+/// Whether a registry decides which image `spec` gets. It does not if the project builds the image, if a digest fixes it,
+/// or if the service runs directly on its node, without an image.
+fn has_tag_in_registry(stack: &Stack, spec: &ServiceSpec) -> bool {
+    let named = image(spec.task.as_ref());
+    let is_built =
+        stack.builds.values().any(|build| stored_name(&build.value.image) == stored_name(named));
+
+    !is_built && !is_host(named) && !pinning::has_digest(spec)
 }

@@ -107,13 +107,16 @@ pub(crate) struct ListProjects {
     format: ListFormat,
 }
 
-/// Prints the Compose projects of the cluster with their status. Projects that run nothing need `--all`.
+/// Prints a row for each Compose project of the cluster: its name, its status, and whether its data is protected. The
+/// status is `running(N)` with the number of running tasks, or `exited(N)` with the number of services. Exited projects
+/// are listed only with `--all`.
 pub(super) async fn projects(flags: ListProjects, connection: &Connection) -> Result<(), Error> {
     let is_name =
         |text: &str| text.chars().all(|letter| letter.is_alphanumeric() || "-_".contains(letter));
     let part_of_name = match flags.filter {
         Some(Filter { key, value }) if key == "name" && is_name(&value) => value,
         Some(_) => return Err(Error::usage("the only filter is name=TEXT, with a part of a name")),
+        // Without a filter, every project is listed: each name contains the empty text.
         None => String::new(),
     };
 
@@ -175,7 +178,7 @@ pub(super) async fn images(
 }
 
 /// Prints the volumes that the selected services use, with a row for each node that has a copy. If no service is named,
-/// the unused volumes of the project are listed too.
+/// the unused volumes of the project are listed too. The default table is followed by notes on the project's data.
 pub(super) async fn volumes(
     flags: ListOfServices,
     files: ProjectFiles,
@@ -184,6 +187,7 @@ pub(super) async fn volumes(
     let keys = &flags.services.keys;
     let mut project = DeployedProject::open(&files, connection).await?;
     let services = project.selected(keys)?;
+    let lists_whole_project = keys.is_empty();
 
     let client = &mut project.client;
     let tasks = objects::tasks(client, &services).await?;
@@ -196,10 +200,11 @@ pub(super) async fn volumes(
     let mut listed = client.local_volumes_with_data_paths().await?;
     text::findings::print_all(&FindingCode::CheckIncomplete.for_each_of(&listed.warnings));
     listed.volumes.retain(|copy| {
+        // A volume that an image declares is in no spec, so only its tasks show that it is used.
         let is_used = mounted.contains(&copy.name)
             || tasks.iter().any(|task| copy.task_ids.contains(&task.id));
         let belongs_to_project = copy.labels.get(NAMESPACE_LABEL) == Some(&project.name);
-        is_used || (keys.is_empty() && belongs_to_project)
+        is_used || (lists_whole_project && belongs_to_project)
     });
 
     let nodes = client.volume_nodes(&[], &listed.volumes).await;

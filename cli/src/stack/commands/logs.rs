@@ -79,7 +79,11 @@ fn read_short_tail_flag(
     }
 }
 
-/// Prints the logs of the selected services until they have all ended, including services that appear meanwhile.
+/// Prints the logs of the services with these `keys`, or of all services if there are no keys.
+///
+/// A *reader* prints the logs of a fixed set of services. With `--follow`, the project is read again at every
+/// `DISCOVERY_INTERVAL`, and services that are new get a further reader. Returns when all readers have ended, or with
+/// the first error of one.
 async fn print_services(
     mut project: DeployedProject,
     keys: &[String],
@@ -103,7 +107,7 @@ async fn print_services(
 
         let refresh_services = async {
             sleep(DISCOVERY_INTERVAL).await;
-            // The readers report a cluster that cannot be reached.
+            // After an error, only reconnect for the next attempt. If the cluster stays unreachable, the readers report it.
             if project.refresh().await.is_err() {
                 project.client.reopen().await.ok();
             }

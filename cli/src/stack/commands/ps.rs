@@ -56,6 +56,7 @@ pub(super) async fn run(
     files: ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
+    // `--filter status=exited` is another way to write `--status exited`.
     for value in flags.options.take_filters("status") {
         let unknown = |_| Error::usage("the status is one of created, running, restarting, exited");
         flags.status.push(ContainerState::from_str(&value, false).map_err(unknown)?);
@@ -63,14 +64,18 @@ pub(super) async fn run(
 
     let mut project = DeployedProject::open(&files, connection).await?;
     let mut services = project.selected(&flags.selected.keys)?;
-    if flags.orphans == Some(false) {
+    // An orphan is a deployed service that the compose files no longer define.
+    let hides_orphans = flags.orphans == Some(false);
+    if hides_orphans {
         services.retain(|service| project.defined_keys.contains(project.key_of(service)));
     }
     let lists_tasks = !flags.services;
     if flags.all && lists_tasks {
+        // Each `swarmctl run` has a job of its own, whose tasks `--all` lists too.
         services.extend(objects::runs_of(&mut project.client, &services).await?);
     }
 
+    // Compose would take its columns from Docker's settings, so tell a user who has set them why these differ.
     if flags.options.is_plain_table() && lists_tasks && has_docker_format() {
         let finding =
             FindingCode::IneffectiveFlag.general("psFormat in Docker's config.json is ignored");

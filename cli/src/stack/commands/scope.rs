@@ -27,8 +27,11 @@ pub(super) struct RemovalScope<'s> {
 }
 
 impl RemovalScope<'_> {
-    /// Returns the services that the user has selected by keys, profiles or files. Adds a finding for the services
-    /// that are kept because they belong to other profiles or files.
+    /// Returns what `down` removes. If the command line names services, these are the result.
+    ///
+    /// Otherwise it is the whole project, except for the services of inactive profiles and, with `-f`, those that other
+    /// compose files have deployed. `record` tells which file has deployed each service. The services that stay are
+    /// named in `findings`.
     pub(super) fn selected_part(
         &self,
         project: &DeployedProject,
@@ -39,6 +42,7 @@ impl RemovalScope<'_> {
             return project.selected(self.keys).map(SelectedPart::Services);
         }
 
+        // With `-p NAME`, `down` works without compose files. But only those say which services a profile has.
         let has_profile_without_files = self.files.has_profile_flag()
             && self.files.has_project_name()
             && self.files.outline()?.is_none();
@@ -67,7 +71,8 @@ impl RemovalScope<'_> {
             }
         }
 
-        if selected.len() == project.services.len() {
+        let keeps_no_service = selected.len() == project.services.len();
+        if keeps_no_service {
             return Ok(SelectedPart::WholeProject);
         }
         Ok(SelectedPart::Services(selected))

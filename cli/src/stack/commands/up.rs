@@ -169,7 +169,8 @@ pub(super) async fn create(
     Box::pin(run(UpProject { no_start: true, ..flags }, files, connection)).await
 }
 
-/// Deploys a project, or some of its services. With flags that attach, then follows the output of the containers.
+/// Implements `up`, and also `create` and `scale`: deploys a project, or some of its services, from the compose files.
+/// With a flag such as `--attach`, it then prints the output of the containers until they end.
 pub(super) async fn run(
     mut flags: UpProject,
     files: ProjectFiles,
@@ -181,7 +182,8 @@ pub(super) async fn run(
     flags.mark_forced_replacements(&stack);
 
     if flags.no_recreate && !flags.no_start {
-        // A service that is being removed must not count as deployed.
+        // `--no-recreate` only starts the services that are deployed. Wait for a `down` in progress first, or a service that
+        // is about to disappear would be taken for one of those.
         let stored =
             command_runner::await_removal(&mut connection.open().await?, &stack.name).await?;
         objects::check_leader_release(&stored)?;
@@ -189,6 +191,7 @@ pub(super) async fn run(
     }
 
     let is_dry_run = flags.options.manner.dry_run;
+    // Attaching is prepared before the deployment, to tell the new containers from those that exist already.
     let mut attachment = None;
     if !is_dry_run && flags.attach.is_set() {
         let mut project = DeployedProject::open(&files, connection).await?;
@@ -196,10 +199,12 @@ pub(super) async fn run(
         attachment = Some(Attachment::prepare(&flags.attach, &stack, named, &mut project).await?);
     }
 
-    let removes_ended_runs = !is_dry_run && flags.options.prune == Some(true);
+    // `--remove-orphans` also removes the jobs that finished `swarmctl run` commands have left.
+    let removes_orphans = flags.options.prune == Some(true);
+    let removes_ended_runs = !is_dry_run && removes_orphans;
     let deployment = Box::pin(deploy_stack(stack, flags.options, connection));
     if !is_dry_run && flags.timeout.is_set() {
-        // `--timeout` applies to the containers that this deployment stops.
+        // While the deployment runs, the containers that it stops get `--timeout` as their grace period.
         let mut project = DeployedProject::open(&files, connection).await?;
         with_manner(&mut project.client, &project.services, flags.timeout.manner(), deployment)
             .await?;
@@ -297,36 +302,48 @@ impl UpProject {
         connection: &Connection,
     ) -> Result<(), Error> {
         let mut project = DeployedProject::open(files, connection).await?;
-        // A placeholder, which `run` creates for a service that is not deployed, must still be deployed.
+        // `swarmctl run` creates a placeholder without tasks for a service that is not deployed. It does not count
+        // as deployed here, so it stays in `stack` and is replaced by the real service.
         let find_deployed =
             |name: &str| project.named(name).filter(|deployed| !spec_of(deployed).is_placeholder());
 
-        let mut start = StartVerb {
-            wait_seconds: START_TIMEOUT.as_secs(),
-            accepted: self.options.acceptance.harms.codes.clone(),
-            ..Default::default()
-        };
+        let start = self.start_verb(stack);
         let mut deployed = Vec::new();
-        for spec in stack.services.iter().map(|service| &service.spec) {
-            if let Some(service) = find_deployed(spec.name()) {
-                deployed.push(service.clone());
-            }
-            if let Some(replicas) = spec.replicas()
-                && !spec.is_autoscaled()
-            {
-                start.replicas.insert(spec.name().to_owned(), replicas);
+        for service in &stack.services {
+            if let Some(existing) = find_deployed(service.spec.name()) {
+                deployed.push(existing.clone());
             }
         }
+        // The job of a hook, such as `pre_start`, is excluded together with the service that owns it.
         stack.retain(|service| find_deployed(service.owner_name()).is_none());
 
         if deployed.is_empty() {
             return Ok(());
         }
         let request = request::for_services(&project, files, &deployed, Verb::Start(start));
+        // Fail if a mounted symbolic link now leads elsewhere: the unchanged spec would mount its earlier target.
         Box::pin(check_links(&mut project.client, &project.name, &project.services, &request))
             .await?;
 
         let progress = CommandProgress::default();
         Box::pin(command_runner::run(&mut project.client, &request, &progress)).await.map(drop)
+    }
+
+    /// Returns the order to start services with the numbers of replicas in `stack`. An autoscaled service keeps its number.
+    fn start_verb(&self, stack: &Stack) -> StartVerb {
+        let mut start = StartVerb {
+            wait_seconds: START_TIMEOUT.as_secs(),
+            accepted: self.options.acceptance.harms.codes.clone(),
+            ..Default::default()
+        };
+
+        for spec in stack.services.iter().map(|service| &service.spec) {
+            if let Some(replicas) = spec.replicas()
+                && !spec.is_autoscaled()
+            {
+                start.replicas.insert(spec.name().to_owned(), replicas);
+            }
+        }
+        start
     }
 }

@@ -47,8 +47,9 @@ pub(crate) struct AwaitServices {
     down_project: bool,
 }
 
-/// Waits until the containers of the named services have exited, and prints their exit codes. If any has failed, ends
-/// this process with the code of the last one that has.
+/// Implements `wait`: waits until the containers of the named services have exited, and prints their exit codes.
+/// `--down-project` then removes the project. If any container has failed, this process ends with the last such code
+/// that was printed, instead of returning.
 pub(super) async fn run(
     flags: AwaitServices,
     files: ProjectFiles,
@@ -111,13 +112,13 @@ async fn tasks_to_await(client: &mut Client, service: Service) -> Result<Vec<Tas
     Ok(tasks)
 }
 
-/// Polls a task until its container has exited, and returns the exit code. A restart counts as an exit.
+/// Polls a task until its container has exited, and returns the exit code. A container that is restarted keeps its
+/// task, so a restart counts as an exit too: the result is then the code from before the restart.
 async fn await_exit(client: &mut Client, awaited: &Task) -> Result<i32, Error> {
     let request = GetTaskRequest { task_id: awaited.id.clone() };
     let read = async |client: &mut Client| {
         Ok(client.control.get_task(request.clone()).await?.into_inner().task.unwrap_or_default())
     };
-    let earlier_restarts = awaited.restarts().map_or(0, |restarts| restarts.count);
     let mut known_version = version_of(awaited);
 
     loop {
@@ -130,21 +131,28 @@ async fn await_exit(client: &mut Client, awaited: &Task) -> Result<i32, Error> {
         };
         known_version = version_of(&task);
 
-        let has_ended = state(&task) > TaskState::Running;
-        if let Some(restarts) = task.restarts()
-            && let Some(exit) = &restarts.last_exit
-        {
-            let has_restarted = restarts.count > earlier_restarts;
-            let is_restarting = restarts.is_in_progress() && !has_ended;
-            if has_restarted || is_restarting {
-                return Ok(exit.code);
-            }
+        if let Some(code) = code_before_restart(awaited, &task) {
+            return Ok(code);
         }
+        let has_ended = state(&task) > TaskState::Running;
         if has_ended {
             return exit_code(&task);
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Compares two states of one task. Returns the last exit code of its container, if that has been restarted since
+/// `earlier` or is being restarted now.
+fn code_before_restart(earlier: &Task, present: &Task) -> Option<i32> {
+    let restarts = present.restarts()?;
+    let exit = restarts.last_exit.as_ref()?;
+
+    let earlier_count = earlier.restarts().map_or(0, |before| before.count);
+    let has_restarted = restarts.count > earlier_count;
+    let has_ended = state(present) > TaskState::Running;
+    let is_restarting = restarts.is_in_progress() && !has_ended;
+    (has_restarted || is_restarting).then_some(exit.code)
 }
 
 fn version_of(task: &Task) -> u64 {

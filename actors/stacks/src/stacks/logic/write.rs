@@ -37,7 +37,10 @@ pub(crate) enum StackWrite {
 }
 
 impl StackWrite {
-    /// Makes this write for the stack `name`, and stores the changed stack. A step that fails ends the rollout.
+    /// Performs this write in `tx`: loads the stack `name`, changes it as the variant says, and stores it again. The
+    /// stack is not stored after a removal, or if the transaction has no room left for it.
+    ///
+    /// If a service or a route cannot be written, the rollout ends, and the result is still `Ok`.
     pub(crate) fn apply(
         self,
         tx: &mut Transaction,
@@ -54,6 +57,7 @@ impl StackWrite {
             Self::Finish(end) => finish(tx, &mut stack, end, now),
             Self::Sweep { sweep, end } => {
                 if matches!(end, Some(RolloutEnd::Completed)) {
+                    // Add the volumes that the deployed images declare to the project's record of where its data is.
                     data_record::review(tx, &mut stack)?;
                 }
 

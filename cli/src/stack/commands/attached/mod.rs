@@ -66,7 +66,11 @@ pub(super) struct Attachment {
 }
 
 impl Attachment {
-    /// Prepares to attach to a stack that is about to be deployed. `named` are the services of the command line.
+    /// Decides whose output and exits an attached `up` follows. Call it before `stack` is deployed: it notes the tasks
+    /// that exist already, to tell them from those of the deployment.
+    ///
+    /// `named` are the services on the command line, such as `web` in `up web`. Fails if `--attach` or
+    /// `--exit-code-from` names a service that is not in `stack`.
     pub(super) async fn prepare(
         flags: &AttachFlags,
         stack: &Stack,
@@ -84,6 +88,7 @@ impl Attachment {
             BTreeSet::from_iter(included.map(|service| service.spec.name().to_owned()))
         };
 
+        // A scheduled job runs at its own times, so the command does not wait for it.
         let deployed = names_where(&|service| !service.spec.has_schedule());
         let shown = if !flags.attach.is_empty() {
             flags.attach.iter().map(name_of).collect::<Result<_, _>>()?
@@ -107,8 +112,11 @@ impl Attachment {
         })
     }
 
-    /// Prints the output of the deployed services, and stops them after Ctrl-C or an exit that aborts the command. Ends
-    /// the process if its exit code is not 0.
+    /// Prints the output of the deployed services until all containers have ended, the user presses Ctrl-C, or an exit
+    /// aborts the command (as with `--abort-on-container-exit`). In the last two cases, it then stops the services.
+    ///
+    /// Returns `Ok` if the exit code of the command is 0. With any other code, it ends this process instead of
+    /// returning.
     pub(super) async fn follow(
         mut self,
         files: &ProjectFiles,
@@ -128,22 +136,12 @@ impl Attachment {
         let stops_services = match end {
             Ok(WatchEnd::AllEnded) => false,
             Ok(WatchEnd::Aborted(_) | WatchEnd::Interrupted) => true,
-            // After an error, only a command that was asked to stop the services on an exit stops them.
+            // A flag such as `--abort-on-container-exit` means that the services must not outlive the command, so they
+            // are also stopped if watching them has failed.
             Err(_) => self.abort_rule != AbortRule::Never,
         };
         if stops_services {
-            // A job cannot be stopped, and ends by itself.
-            let mut servers = services.clone();
-            servers.retain(|service| !spec_of(service).is_job());
-
-            let stop =
-                Box::pin(stop_services(&mut project, files, &servers, stop_timeout.manner()));
-            tokio::select! {
-                biased;
-                // The leader finishes the stop without this process.
-                _ = ctrl_c() => process::exit(INTERRUPTED),
-                stopped = self.output.during(stop) => stopped?,
-            }
+            Box::pin(self.stop_all_but_jobs(&mut project, files, &services, stop_timeout)).await?;
         }
 
         let code = self.exit_code(&mut project.client, &services, end?).await;
@@ -154,7 +152,33 @@ impl Attachment {
         }
     }
 
-    /// Prints the output and reports each exit, until one of them aborts the command or all containers have ended.
+    /// Stops `services`, and goes on printing their output meanwhile. Jobs cannot be stopped, and end by themselves.
+    ///
+    /// Ctrl-C ends this process at once. The leader then finishes the stop without it.
+    async fn stop_all_but_jobs(
+        &mut self,
+        project: &mut DeployedProject,
+        files: &ProjectFiles,
+        services: &[Service],
+        stop_timeout: StopTimeout,
+    ) -> Result<(), Error> {
+        let mut servers = services.to_vec();
+        servers.retain(|service| !spec_of(service).is_job());
+
+        let stop = Box::pin(stop_services(project, files, &servers, stop_timeout.manner()));
+        tokio::select! {
+            biased;
+            _ = ctrl_c() => process::exit(INTERRUPTED),
+            stopped = self.output.during(stop) => stopped?,
+        }
+        Ok(())
+    }
+
+    /// Polls `services`, prints their output, and reports each exit of a container. Returns `Aborted` at the first exit
+    /// that a flag such as `--abort-on-container-exit` applies to, and `AllEnded` once no service is active.
+    ///
+    /// Fails if a task has no node that is up for [`NODE_TIMEOUT`], or if the result that the user waits for can no
+    /// longer be known, for example because another command has stopped the service.
     async fn watch(
         &mut self,
         client: &mut Client,
@@ -174,6 +198,8 @@ impl Attachment {
             }
 
             let aborting_code = self.record_exits(&exits);
+            // The "chosen" service is that of `--exit-code-from`. Once all its replicas have succeeded, that counts as
+            // one exit with code 0.
             let has_chosen_succeeded = self.record_success(&snapshots)?;
             if let Some(code) = aborting_code {
                 return Ok(WatchEnd::Aborted(code));
@@ -251,7 +277,10 @@ impl Attachment {
         }
     }
 
-    /// Returns the exit code of the service of `--exit-code-from`, or else of the container that has aborted the command.
+    /// Returns the code with which `up` exits: [`INTERRUPTED`] after Ctrl-C, and otherwise that of the service of
+    /// `--exit-code-from`. Without that flag, it is the code of the container that has aborted the command, or 0.
+    ///
+    /// Fails if the service of the flag never ran, or if it was stopped early and no container has failed.
     async fn exit_code(
         &self,
         client: &mut Client,
@@ -268,13 +297,15 @@ impl Attachment {
             return Ok(code);
         }
 
-        // The chosen service has no result of its own. Unless another container has aborted the command, it never ran.
+        // No exit of the chosen service was seen. Either the exit of another container has aborted the command first, or
+        // the service never ran.
         let service = services.iter().find(|service| name(service) == chosen);
         let (Some(service), Some(aborting_code)) = (service, aborting_code) else {
             return Err(Error::Failed(format!("{chosen} has not run, and so has no exit code")));
         };
 
-        // This command has stopped the service. A test that then exits with 0 must not hide the failure that has stopped it.
+        // The abort has stopped the chosen service before it finished. If it exited with 0 on the stop signal, that is
+        // no success, so the code of the container that caused the abort is used instead.
         let seen = client.observe_service(&service.id).await?;
         let stopped = seen.tasks.iter().filter(|task| self.finder.is_open(task));
         let failure = stopped.map(exits::reported_code).find(|code| *code > 0);

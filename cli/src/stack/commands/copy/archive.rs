@@ -38,9 +38,10 @@ pub(super) fn pack(source: &Path, name: &Path) -> io::Result<File> {
 /// Unpacks a tar archive, so that its first entry, a file or a folder, ends up at the path `target`. A folder is merged
 /// into an existing one. An empty archive changes nothing.
 ///
-/// A container decides on the content, so it is unpacked in an empty folder, and no link is followed afterwards.
+/// The archive comes from a container, and may contain links that lead outside of `target`. So it is unpacked in an empty
+/// temporary folder, and its files are then moved into place without following any link.
 pub(super) fn unpack(mut file: File, target: &Path, owners: Owners) -> io::Result<()> {
-    let top = match tar::Archive::new(&file).entries()?.next() {
+    let top_name = match tar::Archive::new(&file).entries()?.next() {
         Some(first) => first?.path()?.file_name().unwrap_or_default().to_owned(),
         None => return Ok(()),
     };
@@ -52,9 +53,9 @@ pub(super) fn unpack(mut file: File, target: &Path, owners: Owners) -> io::Resul
         ));
     }
 
-    // Files can only be renamed within a file system.
-    let beside = if is_folder(target) { target } else { target.parent().unwrap_or(target) };
-    let scratch = tempfile::tempdir_in(Path::new(".").join(beside))?;
+    // The files are moved by renaming, so the temporary folder must be on the file system of `target`.
+    let scratch_parent = if is_folder(target) { target } else { target.parent().unwrap_or(target) };
+    let scratch = tempfile::tempdir_in(Path::new(".").join(scratch_parent))?;
     let unpacked = scratch.path().join("archive");
 
     let mut archive = tar::Archive::new(&file);
@@ -68,10 +69,11 @@ pub(super) fn unpack(mut file: File, target: &Path, owners: Owners) -> io::Resul
     archive.set_overwrite(false);
     archive.unpack(&unpacked)?;
 
+    // The tar library unpacks each FIFO as an empty file, so a second pass replaces those.
     file.rewind()?;
     restore_fifos(&file, &unpacked)?;
 
-    merge(&unpacked.join(top), target)
+    merge(&unpacked.join(top_name), target)
 }
 
 /// Whether a path is a folder, and no link to one.

@@ -107,7 +107,8 @@ impl CopyFiles {
             return Ok(());
         }
 
-        // Only the links that the user has named are followed.
+        // `unpack` follows no link, so a link in the path that the user has typed is resolved here. A path that does not
+        // exist yet is used as it is.
         let destination =
             fs::canonicalize(&self.destination).unwrap_or(self.destination.clone().into());
         let target = copy_path(path, &destination, destination.is_dir());

@@ -24,8 +24,12 @@ use crate::stack::{
 };
 use crate::{stack::project::is_last_checkout, text};
 
-/// Sends local files to the cluster again, for those of `services` that mount a copy of them. Sends nothing unless the
-/// compose files are here and made the last deployment. Returns what was sent, by the full names of the services.
+/// Uploads the present content of local files before a `restart`. A service with a bind mount such as `./nginx.conf`
+/// may mount a copy that `up` has stored in the cluster, and would otherwise restart with the old content.
+///
+/// Returns the new copies by the full names of the services. Returns an empty map if none of `services` is in the
+/// compose files and mounts such a copy. It also does, with a warning, if the project was last deployed from another
+/// checkout (another copy of the project folder), whose files may be newer than these.
 pub(super) async fn send(
     project: &mut DeployedProject,
     files: &ProjectFiles,
@@ -48,7 +52,8 @@ pub(super) async fn send(
         return Ok(BTreeMap::new());
     }
 
-    // Staging is limited to the mounted files of these services: no secrets, configs, builds or look-ups of images.
+    // `stage` uploads all that a stack needs, without deploying it. Leave it only the mounted files of these services:
+    // no secrets, configs, builds or look-ups of images.
     stack.retain(|service| keys.contains(&service.key));
     stack.secrets = Default::default();
     stack.configs = Default::default();

@@ -47,8 +47,12 @@ pub(super) struct PreparedRun {
     pub(super) file_changes: Vec<Finding>,
 }
 
-/// Prepares a run of the service `key`: deploys what the run needs, and waits for the dependencies of the service.
-/// The spec gets those bind mounts that this takes out of `additions`.
+/// Prepares `swarmctl run` for the service `key` from the compose files: deploys the dependencies that do not run,
+/// waits for them, and uploads the image and the files of the service. Returns the spec for the run, which is not
+/// started yet.
+///
+/// `additions` holds what flags such as `--volume` add. Bind mounts that cannot simply be mounted from this machine are
+/// moved from there into the returned spec, and are treated like mounts in the files.
 pub(super) async fn prepare(
     project: &mut DeployedProject,
     key: &str,
@@ -59,7 +63,7 @@ pub(super) async fn prepare(
 ) -> Result<PreparedRun, Error> {
     let name = project_service_name(&project.name, key);
     let mut stack = needed_services(key, flags, files)?;
-    let wanted = stack.service(&name).expect("it is selected").clone();
+    let in_files = stack.service(&name).expect("it is selected").clone();
     text::findings::print(&file_findings(&stack));
     // The deployment below must not print the warnings again.
     stack.warnings.clear();
@@ -67,7 +71,8 @@ pub(super) async fn prepare(
     await_deployment_in_progress(project, &stack, &name).await?;
 
     let mut staging_options = deploy_options(flags, files);
-    let paths = check_mounts(project, &stack, &name, additions, &staging_options).await?;
+    let moved_mounts =
+        take_and_check_mounts(project, &stack, &name, additions, &staging_options).await?;
 
     if project.named(&name).is_none() {
         // The service is not deployed yet, so it is among the prerequisites below, whose deployment builds its image.
@@ -76,36 +81,61 @@ pub(super) async fn prepare(
     }
 
     let prerequisites = prerequisites_of_run(project, stack.clone(), &name).await?;
-    // Only the service of the run is staged, so its spec is the only result.
-    stack.retain(|service| service.key == key);
-    paths.add_to(&mut stack, &name);
+    let mut run_stack = stack;
+    run_stack.retain(|service| service.key == key);
+    moved_mounts.add_to(&mut run_stack, &name);
 
     if !prerequisites.services.is_empty() || flags.remove_orphans {
-        // A refused run must start no dependency. Its plan can only be made once these exist, if only as stopped services.
-        let exists = |service: &StackService| project.named(service.owner_name()).is_some();
-        if prerequisites.services.iter().all(exists) {
-            let options = deploy_options(flags, files);
-            Box::pin(rehearse(&mut project.client, stack.clone(), options)).await?;
-        }
-
-        let deployment =
-            DeployOptions { prune: Some(flags.remove_orphans), ..deploy_options(flags, files) };
-        deploy_stack(prerequisites, deployment, connection).await?;
-        project.refresh().await?;
+        Box::pin(deploy_prerequisites(
+            project,
+            prerequisites,
+            &run_stack,
+            flags,
+            files,
+            connection,
+        ))
+        .await?;
     }
-    await_dependencies(project, &wanted.depends_on).await?;
+    await_dependencies(project, &in_files.depends_on).await?;
 
-    let mut staged = Box::pin(stage(&mut project.client, stack, &staging_options)).await?;
-    text::findings::print(&paths.findings);
+    // `stage` uploads what the service needs, and returns its spec without deploying it.
+    let mut staged = Box::pin(stage(&mut project.client, run_stack, &staging_options)).await?;
+    text::findings::print(&moved_mounts.findings);
 
     let mut spec = staged.specs.remove(0);
-    restore_ports(&wanted.spec, &mut spec)?;
+    restore_ports(&in_files.spec, &mut spec)?;
     Ok(PreparedRun { spec, file_changes: staged.file_changes })
+}
+
+/// Deploys the services that a run needs, and with `--remove-orphans` removes those that are no longer in the files.
+///
+/// If possible, it first checks in a dry run that the leader accepts `run_stack`, the service of the run, so that a refused
+/// run starts no dependency.
+async fn deploy_prerequisites(
+    project: &mut DeployedProject,
+    prerequisites: Stack,
+    run_stack: &Stack,
+    flags: &Preparation,
+    files: &ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    // The leader can only plan the run if all its prerequisites exist, if only as stopped services.
+    let exists = |service: &StackService| project.named(service.owner_name()).is_some();
+    if prerequisites.services.iter().all(exists) {
+        let options = deploy_options(flags, files);
+        Box::pin(rehearse(&mut project.client, run_stack.clone(), options)).await?;
+    }
+
+    let deployment =
+        DeployOptions { prune: Some(flags.remove_orphans), ..deploy_options(flags, files) };
+    deploy_stack(prerequisites, deployment, connection).await?;
+    project.refresh().await?;
+    Ok(())
 }
 
 /// Takes the paths that need the plan out of `additions`. Fails if the run of the service `name`, or one of its
 /// dependencies in `stack`, could write to the data of another checkout.
-async fn check_mounts(
+async fn take_and_check_mounts(
     project: &mut DeployedProject,
     stack: &Stack,
     name: &str,
@@ -153,10 +183,11 @@ fn deploy_options(flags: &Preparation, files: &ProjectFiles) -> DeployOptions {
     }
 }
 
-/// Waits until a run of the service `name` cannot disturb a rollout of the project. Fails after `START_TIMEOUT`.
+/// Waits while another deployment of the project, such as that of `up --detach`, may still change services. Fails after
+/// `START_TIMEOUT`.
 ///
-/// Deploying the prerequisites of the run would supersede an unfinished rollout. So the wait ends when that rollout has
-/// finished, or when the run has nothing to deploy.
+/// A run of the service `name` first deploys what it lacks, such as a stopped database. That would become the newest
+/// deployment, and the earlier one would never finish. So there is no wait if the run has nothing to deploy.
 async fn await_deployment_in_progress(
     project: &mut DeployedProject,
     stack: &Stack,
@@ -164,6 +195,7 @@ async fn await_deployment_in_progress(
 ) -> Result<(), Error> {
     let is_unfinished = |revision: &StackRevision| {
         let may_roll_back = revision.options.is_some_and(|options| options.rollback_on_failure);
+        // `is_written` is set once the rollout has stored all its services. Only a rollback changes them after that.
         let may_write_services = !revision.is_written || may_roll_back;
         revision.state() == State::RollingOut && may_write_services
     };
@@ -176,7 +208,8 @@ async fn await_deployment_in_progress(
         if !newest_revision.is_some_and(is_unfinished) {
             return Ok(());
         }
-        if prerequisites_of_run(project, stack.clone(), name).await?.services.is_empty() {
+        let to_deploy = prerequisites_of_run(project, stack.clone(), name).await?;
+        if to_deploy.services.is_empty() {
             return Ok(());
         }
 
@@ -230,7 +263,8 @@ fn restore_ports(in_files: &ServiceSpec, spec: &mut ServiceSpec) -> Result<(), E
         .map_err(Error::Failed)
 }
 
-/// Waits until the deployed dependencies of a run meet their `depends_on` conditions.
+/// Waits until the dependencies of a run meet their `depends_on` conditions, which are given by the full names of the
+/// services. Skips a dependency that is not deployed. Fails after `START_TIMEOUT`.
 async fn await_dependencies(
     project: &mut DeployedProject,
     conditions: &BTreeMap<String, Condition>,
@@ -241,7 +275,8 @@ async fn await_dependencies(
         let has_check = spec_of(service).container().is_some_and(ContainerSpec::has_health_check);
 
         let goal = match condition {
-            // A run is not restarted if it fails, so it waits until the dependency is healthy.
+            // This is stricter than the files ask for: it waits until the dependency is healthy. A service that starts
+            // too early is restarted, but a run would fail for good.
             Condition::Started if has_check => Stage::Running,
             Condition::Unconditional | Condition::Started => Stage::Started,
             // A service with a health check counts as running only once it is healthy.
@@ -251,6 +286,7 @@ async fn await_dependencies(
         waits.add(name, &service.id, service.spec_version.map(|version| version.index), goal);
     }
 
+    // Poll once first, so that the message appears only if there is something to wait for.
     waits.poll(&mut project.client).await?;
     if let Some(status) = waits.status() {
         text::report_line(format!("Waiting for {status}"));

@@ -74,7 +74,10 @@ struct Preparation {
     acceptance: Acceptance,
 }
 
-/// Runs a command in a new task, and ends this process with its exit code.
+/// Implements `swarmctl run SERVICE [COMMAND]`: runs the command in a new task with the settings of the service. Unless
+/// it is detached, this process ends with the exit code of the command.
+///
+/// A job with a schedule is run as it is deployed, unless a command or a flag changes its settings.
 pub(super) async fn run(
     flags: RunInProject,
     files: ProjectFiles,
@@ -109,6 +112,7 @@ pub(super) async fn run(
     }
 
     run.service = project.service(&key)?.id.clone();
+    // Only a run with a job of its own can be connected to this terminal, not that of a scheduled job.
     let attaches = run.is_one_off() && !run.detach;
     run.streams = if attaches { flags.streams.flags() } else { StreamFlags::default() };
     Box::pin(runs::run(&mut project.client, &run)).await
@@ -140,7 +144,10 @@ impl RunInProject {
             || !self.overrides.is_empty()
     }
 
-    /// Prepares all that a one-off job needs, and completes `run` with what the leader must know of it.
+    /// Fills `run` with the spec and the labels of the job for one run of the service `key`, with the flags applied.
+    ///
+    /// If the spec comes from the compose files, this also deploys the dependencies of the service and waits for them.
+    /// Otherwise the run uses the spec of the deployed service.
     async fn prepare_job(
         &self,
         run: &mut RunFlags,
@@ -152,22 +159,28 @@ impl RunInProject {
         let mut additions =
             Box::pin(self.overrides.additions(&project.client, files.outline()?.as_ref())).await?;
 
+        // Without a spec in the request, the leader copies that of the deployed service.
         let mut spec: Option<ServiceSpec> = None;
         let mut labels = labels_of_run(&project.name, key);
+        // If this machine is no node, the paths of `--volume` have to be uploaded like those in the files.
         let sends_paths = !project.client.is_local() && additions.bind_mounts().next().is_some();
-        if project.defined_keys.contains(key) || self.preparation.build || sends_paths {
+        let uses_compose_files =
+            project.defined_keys.contains(key) || self.preparation.build || sends_paths;
+        if uses_compose_files {
             let flags = &self.preparation;
             let prepared =
                 from_files::prepare(project, key, flags, &mut additions, files, connection).await?;
 
             run.file_changes = prepared.file_changes;
             spec = Some(prepared.spec);
+            // If the user has allowed the service to start without the data of a lost folder, the run may do so too.
             labels.extend(spec.as_ref().and_then(ServiceSpec::fresh_start_label_for_run));
         } else if !self.overrides.is_empty() {
             spec = project.service(key)?.spec.clone();
         }
 
-        // The paths that the plan has not taken are those of this node.
+        // `from_files::prepare` has moved some bind mounts of `--volume` into the spec. Any that remain are paths of this
+        // machine, so the run must be placed on this node.
         run.mounts_local_paths = additions.bind_mounts().next().is_some();
         if run.mounts_local_paths {
             additions.add_pin(&project.client.node_id);

@@ -102,12 +102,13 @@ impl Overrides {
         let loaded = compose::load_as_compose(&options, Some(name), &reader)?;
         let mut stack = compose::convert(loaded, name)?;
 
-        // The task of the run names the nodes that do not answer.
-        let mut warnings = Vec::new();
-        Box::pin(check_external_volumes(client, &stack, &mut warnings)).await?;
+        // The check warns of nodes that do not answer. Drop that, because the task of the run reports them too.
+        let mut ignored_warnings = Vec::new();
+        Box::pin(check_external_volumes(client, &stack, &mut ignored_warnings)).await?;
         let mut spec = stack.services.remove(0).spec;
 
-        // The conversion has named the anonymous volumes, so that all runs would share them.
+        // The conversion gives an anonymous volume (`-v /cache`) a fixed name, so all runs would share it. Remove that name:
+        // each run then gets a new volume, which is deleted with its container.
         let service = spec.name().to_owned();
         for mount in spec.container_mut().into_iter().flat_map(|container| &mut container.mounts) {
             if mount.is_named_by_files(name, &service) {
@@ -171,8 +172,9 @@ impl Overrides {
         self.change_container(added, container).map_err(Error::Failed)
     }
 
-    /// Applies the flags to the container of a run. The capabilities, mounts and variables in `added` replace those of
-    /// `container` that have the same name or target.
+    /// Applies the flags to the container of a run. `added` holds the capabilities, mounts, variables and port
+    /// addresses of the flags. Its capabilities, mounts and variables replace those of `container` that have the same
+    /// name or target. Fails if a port address cannot be added.
     fn change_container(
         &self,
         added: &ContainerSpec,
@@ -198,7 +200,8 @@ impl Overrides {
             .retain(|own| added.env.iter().all(|new| variable_name(new) != variable_name(own)));
         container.env.extend_from_slice(&added.env);
 
-        // The addresses of published ports follow the ports: those of the service stay only with `--service-ports`.
+        // `PORT_ADDRESS` holds the host addresses of published ports, such as 127.0.0.1 in `127.0.0.1:80:80`. The run
+        // publishes the ports of the service only with `--service-ports`, so only then does it keep their addresses.
         if !self.service_ports {
             container.remove_option(PORT_ADDRESS);
         }
