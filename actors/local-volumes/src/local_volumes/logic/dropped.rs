@@ -1,5 +1,7 @@
 //! Warns when an update has taken data away from a service, as a renamed volume in a compose file does.
 
+use std::path::Path;
+
 use actors_placement::bindings::{MAIN, binding};
 use actors_state::store::View;
 use protocol::{
@@ -15,7 +17,8 @@ pub(crate) fn warnings(view: &View, service: &Service) -> Vec<String> {
 
     let mut warnings = Vec::new();
     for old in previous.mounts.iter().filter(|mount| !mount.readonly) {
-        let replacement = current.mounts.iter().find(|mount| mount.target == old.target);
+        let replacement =
+            current.mounts.iter().find(|mount| Path::new(&mount.target) == Path::new(&old.target));
         let is_unchanged = replacement.is_some_and(|new| new.has_source_of(old));
         // Many bind mounts are sockets or source code, so only their replacement is worth a warning.
         let is_removed_bind_mount = replacement.is_none() && old.r#type() == Type::Bind;

@@ -61,6 +61,13 @@ fn dropped_by_update(view: &View, service: &Service) -> Vec<String> {
     let mut dropped = image_volumes::kept(view, service, previous, slot);
     dropped.retain(|volume| !remaining.contains(volume));
 
+    // A compose file that begins to declare the path mounts the same volume by its name.
+    dropped.retain(|volume| {
+        let mount = current.mount_around(&volume.path);
+        let is_same = mount.is_some_and(|mount| mount.first_volume() == volume.name);
+        !is_same || !current.has_mount_at(&volume.path)
+    });
+
     let describe = |ImageVolume { name, path }| {
         let main = binding(view, &name, MAIN)?;
         Some(format!(

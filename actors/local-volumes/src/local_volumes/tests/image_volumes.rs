@@ -261,6 +261,18 @@ fn image_with_another_volume_warns_of_the_old_one() {
 }
 
 #[test]
+fn mount_of_the_same_volume_causes_no_warning() {
+    let mut tx = project(1);
+    run_task(&mut tx, &[PATH]);
+
+    let mount = wire::Mount::of_project_volume("shop", &volume_at(PATH), PATH);
+    update(&mut tx, |spec| spec.container_mut().unwrap().mounts.push(mount));
+
+    let warnings = image_warnings::of_service(&tx, tx.service_named("db").unwrap());
+    assert!(warnings.is_empty(), "{warnings:?}");
+}
+
+#[test]
 fn rollback_returns_to_the_volume_of_the_old_image() {
     let mut tx = project_with_other_volume();
     assert!(!next_task_mounts(&tx, PATH));
