@@ -82,7 +82,7 @@ pub fn assign(services: &mut [WrittenService], known: KnownVolumes<'_>) -> Vec<F
 /// (`VOLUME`) declare such a volume, and the two name it differently. Without this, a path that passes from one to
 /// the other would start empty. Hooks and services that share the volume change with it.
 ///
-/// Returns a finding for each path at which only the first replica can keep its data.
+/// Returns a finding for each path at which some replicas cannot keep their data.
 fn keep_earlier_volumes(
     services: &mut [WrittenService],
     index: usize,
@@ -94,6 +94,8 @@ fn keep_earlier_volumes(
     for (path, earlier) in known.earlier_volumes(&services[index].spec) {
         let spec = &services[index].spec;
         let is_declared_by_image = known.declares(&service, &path);
+        // No use records the volumes of such replicas, so the plan of the data cannot notice their loss.
+        let is_unrecorded = !earlier.needs_mount && known.has_unbound_replicas(&service);
 
         match mount_at(spec, &path).cloned() {
             // The compose files declare an anonymous volume at the path.
@@ -117,6 +119,10 @@ fn keep_earlier_volumes(
             None if earlier.needs_mount && is_declared_by_image => {
                 add_own_mount(services, index, &earlier.name, &path, known.project);
             }
+            Some(_) if is_unrecorded => findings.push(left_by_all_replicas(&service, &path)),
+            None if is_unrecorded && !is_declared_by_image => {
+                findings.push(left_by_all_replicas(&service, &path));
+            }
             // Nothing changes, or the user has mounted something else or nothing. `data::left` reports what that loses.
             Some(_) | None => {}
         }
@@ -134,6 +140,17 @@ fn left_by_replicas(service: &str, path: &str) -> Finding {
     FindingCode::DataLeftBehind.of_service(service, statement).with_remedy(remedy)
 }
 
+fn left_by_all_replicas(service: &str, path: &str) -> Finding {
+    let statement = format!(
+        "{path} no longer has its data, which stays behind in the volumes that the image has \
+         given to the replicas"
+    );
+    let remedy =
+        format!("to use that data, deploy an image with `VOLUME {path}`, and mount nothing there");
+
+    FindingCode::DataLeftBehind.of_service(service, statement).with_remedy(remedy)
+}
+
 impl KnownVolumes<'_> {
     /// Returns what the image that a service is about to get declares.
     fn image(&self, service: &str) -> Option<&ImagePaths> {
@@ -147,6 +164,15 @@ impl KnownVolumes<'_> {
     fn has_single_replica(&self, service: &str) -> bool {
         let deployed = self.running.get(service).and_then(|deployed| deployed.spec.as_ref());
         deployed.and_then(ServiceSpec::replicas) == Some(1)
+    }
+
+    /// Whether a service is deployed with several replicas that are not bound to the volumes of their image.
+    fn has_unbound_replicas(&self, service: &str) -> bool {
+        let deployed = self.running.get(service).and_then(|deployed| deployed.spec.as_ref());
+
+        deployed.is_some_and(|spec| {
+            spec.replicas().is_some_and(|replicas| replicas > 1) && !spec.binds_image_volumes()
+        })
     }
 
     /// Returns the anonymous volumes of a service, by their paths. A deployed spec has precedence over the record.
@@ -192,7 +218,8 @@ impl KnownVolumes<'_> {
         for one in uses.filter(|one| one.service == service) {
             if one.is_anonymous(self.project) {
                 let name = one.location.clone();
-                let needs_mount = one.kind() != Kind::ImageVolume;
+                // A global service has no slots, so its image would give it a volume with another name.
+                let needs_mount = one.kind() != Kind::ImageVolume || is_global(wanted);
                 volumes.insert(one.target.clone(), EarlierVolume { name, needs_mount });
             } else {
                 volumes.remove(&one.target);

@@ -4,7 +4,7 @@ use protocol::{
     anonymous_volume::name_in_files,
     compose_project::keep_image_volumes,
     swarm::DataUse,
-    wire::{ContainerSpec, ReplicatedService, task_spec::Runtime},
+    wire::{ContainerSpec, GlobalService, ReplicatedService, task_spec::Runtime},
 };
 
 use super::*;
@@ -110,6 +110,48 @@ fn removed_service_finds_its_volume_in_the_record() {
     let after = assigned(vec![written("db", vec![in_files()])], &[], vec![recorded]);
 
     assert_eq!(volume(&after[0]), Some(of_image()));
+}
+
+#[test]
+fn service_that_returns_as_a_global_one_keeps_the_volume_of_its_image() {
+    let recorded = DataUse {
+        service: "shop_db".into(),
+        target: PATH.into(),
+        kind: Kind::ImageVolume.into(),
+        location: of_image(),
+        ..Default::default()
+    };
+    let mut global = written("db", vec![]);
+    global.spec.mode = Some(Mode::Global(GlobalService {}));
+
+    let after = assigned(vec![global], &[], vec![recorded]);
+
+    assert_eq!(volume(&after[0]), Some(of_image()));
+}
+
+/// Two replicas run with the volumes of their image. They get these `mounts`, and an image that declares `paths`.
+fn findings_for_replicas(mounts: Vec<Mount>, paths: Vec<String>) -> Vec<Finding> {
+    let mut deployed = written("db", vec![]).spec;
+    deployed.mode = Some(Mode::Replicated(ReplicatedService { replicas: 2 }));
+    let service = Service { id: "x7k".into(), spec: Some(deployed), ..Default::default() };
+    let running = &Running::from([("shop_db".to_owned(), service)]);
+
+    let mut record = ProjectData::default();
+    record.images.insert("shop_db".into(), ImagePaths { paths: vec![PATH.into()] });
+    let images = &BTreeMap::from([("shop_db".to_owned(), ImagePaths { paths })]);
+
+    let known = KnownVolumes { project: "shop", record: &record, running, images };
+    assign(&mut [written("db", mounts)], known)
+}
+
+#[test]
+fn replicas_leave_data_behind_for_another_mount_or_an_image_without_the_volume() {
+    let named = Mount::of_project_volume("shop", "shop_rows", PATH);
+    let left = [left_by_all_replicas("shop_db", PATH)];
+
+    assert_eq!(findings_for_replicas(vec![named], vec![PATH.into()]), left);
+    assert_eq!(findings_for_replicas(vec![], vec![]), left);
+    assert!(findings_for_replicas(vec![], vec![PATH.into()]).is_empty());
 }
 
 #[test]
