@@ -78,6 +78,7 @@ pub fn plan_data(
     let services = Vec::from_iter(wanted.iter().copied().map(mounts_of));
 
     let mut left_behind = left::find(&before, &services, &staying.iter().collect());
+    left_behind.retain(|data| !data.hides_nothing(facts));
     left_behind.extend(left::replaced(&before, &services, &facts.replaced_paths));
 
     let mut plan =
@@ -300,7 +301,7 @@ fn claim(record: &mut ProjectData, is_own: impl Fn(&DataUse) -> bool) {
 mod tests {
     use protocol::{
         swarm::ProjectOrigin,
-        wire::{ContainerSpec, Mount, TaskSpec, task_spec::Runtime},
+        wire::{ContainerSpec, Mount, TaskSpec, mount::Type, task_spec::Runtime},
     };
 
     use super::*;
@@ -310,6 +311,27 @@ mod tests {
         let runtime = Some(Runtime::Container(ContainerSpec { mounts, ..Default::default() }));
 
         ServiceSpec { task: Some(TaskSpec { runtime, ..Default::default() }), ..Default::default() }
+    }
+
+    #[test]
+    fn only_a_new_mount_that_covers_files_leaves_data_behind() {
+        let mut spec = mounting("/srv/shop");
+        spec.container_mut().unwrap().mounts[0].set_type(Type::Bind);
+        let deployed = Service { spec: Some(spec.clone()), ..Default::default() };
+        let running = Running::from([(spec.name().to_owned(), deployed)]);
+
+        for (volume, target) in [("modules", "/data/modules"), ("uploads", "/data/uploads")] {
+            let mount = Mount::of_project_volume("shop", volume, target);
+            spec.container_mut().unwrap().mounts.push(mount);
+        }
+        let empty_paths = vec!["/srv/shop/modules".to_owned()];
+        let facts = DataFacts { empty_paths, ..Default::default() };
+
+        let plan = plan_data(&[&spec], &[], &facts, &running, &DataSnapshot::default());
+
+        let findings = format!("{:?}", plan.findings);
+        assert!(findings.contains("/data/uploads has a new mount"), "{findings}");
+        assert!(!findings.contains("/data/modules"), "{findings}");
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub struct PathChanges {
     pub moved_folders: BTreeMap<String, String>,
     /// The paths that were replaced together with their project folder.
     pub replaced_paths: Vec<String>,
-    /// The paths that are folders without any entry.
+    /// The paths that are folders without any entry, and the paths inside places at which the client has found nothing.
     pub empty_paths: Vec<String>,
     /// The paths that the compose files still name, and that no longer exist.
     pub deleted_paths: Vec<String>,
@@ -107,6 +107,7 @@ impl PathChanges {
                 changes.replaced_paths.push(path);
             }
         }
+        changes.empty_paths.extend(empty_inner_paths(record, checkout));
         changes
     }
 
@@ -297,6 +298,24 @@ impl PathChanges {
     }
 }
 
+/// Returns the missing and empty paths inside the places that the client has found. A new mount hides nothing there.
+fn empty_inner_paths(record: &ProjectRecord, checkout: &ProjectCheckout) -> Vec<String> {
+    let places = Vec::from_iter(record.places.values().map(|place| &place.path));
+    let exists =
+        |place: &String| checkout.found_paths.get(place).is_some_and(|found| !found.is_missing);
+
+    let mut paths = Vec::new();
+    for (path, found) in &checkout.found_paths {
+        let is_inner = !places.contains(&path)
+            && places.iter().any(|&place| exists(place) && Path::new(path).starts_with(place));
+
+        if is_inner && (found.is_missing || found.has_no_entry) {
+            paths.push(path.clone());
+        }
+    }
+    paths
+}
+
 fn replaced_folder(path: &str) -> Finding {
     let message = format!(
         "{path} was replaced since its last task started, and new tasks get the present files"
@@ -357,7 +376,29 @@ fn is_of_other_checkout(key: &str, place: &MountPlace, origin: &ProjectOrigin) -
 
 #[cfg(test)]
 mod tests {
+    use protocol::swarm::FoundPath;
+
     use super::*;
+
+    #[test]
+    fn missing_path_counts_as_empty_only_inside_a_place_that_exists() {
+        let mut record = ProjectRecord::default();
+        for path in ["/shop", "/shop/db", "/disk"] {
+            let place = MountPlace { path: path.into(), ..Default::default() };
+            record.places.insert(path.into(), place);
+        }
+
+        let mut checkout = ProjectCheckout::default();
+        for path in ["/shop/modules", "/shop/db", "/disk", "/disk/cache"] {
+            let missing = FoundPath { is_missing: true, ..Default::default() };
+            checkout.found_paths.insert(path.into(), missing);
+        }
+        for path in ["/shop", "/shop/uploads"] {
+            checkout.found_paths.insert(path.into(), FoundPath::default());
+        }
+
+        assert_eq!(empty_inner_paths(&record, &checkout), ["/shop/modules"]);
+    }
 
     #[test]
     fn rollback_does_not_follow_a_move_that_was_taken_back() {

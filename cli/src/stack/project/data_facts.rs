@@ -10,7 +10,7 @@ use compose::{Stack, is_empty_folder};
 use protocol::{
     local_volume::is_system_path,
     swarm::{DataFacts, FoundPath, MountPlace, ProjectData, ProjectOrigin},
-    wire::{Service, Task},
+    wire::{Service, Task, mount::Type},
 };
 use swarm_client::{Client, Error, object::task::is_running};
 
@@ -26,6 +26,8 @@ pub(super) struct LocalData {
     places: BTreeMap<String, MountPlace>,
     /// The paths that deployed services read on that node.
     read_paths: Vec<String>,
+    /// The paths inside the places over which the files mount a volume.
+    covered_paths: Vec<PathBuf>,
 }
 
 impl LocalData {
@@ -39,7 +41,13 @@ impl LocalData {
         let mut places = recorded.clone();
         places.retain(|_, place| Some(&place.node_id) == node_id.as_ref());
 
-        Self { origin: origin::of_folder(folder), node_id, places, read_paths: Vec::new() }
+        Self {
+            origin: origin::of_folder(folder),
+            node_id,
+            places,
+            read_paths: Vec::new(),
+            covered_paths: Vec::new(),
+        }
     }
 
     /// Adds the paths that these services read on this machine. They may have the files that this checkout lacks.
@@ -54,12 +62,39 @@ impl LocalData {
         self
     }
 
+    /// Adds the paths that volumes cover inside the places, as `/app/node_modules` does below `.:/app`.
+    pub(super) fn with_covered_paths(
+        mut self,
+        stack: &Stack,
+        record: Option<&ProjectData>,
+    ) -> Self {
+        for outer in record.into_iter().flat_map(|record| &record.uses) {
+            let is_local = self.places.values().any(|place| place.path == outer.location);
+            let service = stack.service(&outer.service).filter(|_| is_local);
+            let Some(container) = service.and_then(|service| service.spec.container()) else {
+                continue;
+            };
+
+            for mount in container.mounts.iter().filter(|mount| mount.r#type() == Type::Volume) {
+                if let Ok(inner) = Path::new(&mount.target).strip_prefix(&outer.target)
+                    && !inner.as_os_str().is_empty()
+                {
+                    self.covered_paths.push(Path::new(&outer.location).join(inner));
+                }
+            }
+        }
+        self
+    }
+
     /// Looks at each mounted path, and at the path that a recorded one has if its project folder has moved here.
     pub(super) fn found_paths(&self) -> BTreeMap<String, FoundPath> {
         let mut found = BTreeMap::new();
 
         for path in self.read_paths.iter().filter(|path| !is_system_path(path)) {
             found.insert(path.clone(), look_at(Path::new(path)));
+        }
+        for path in &self.covered_paths {
+            found.insert(path.display().to_string(), look_at(path));
         }
         for (key, place) in &self.places {
             found.insert(place.path.clone(), look_at(Path::new(&place.path)));

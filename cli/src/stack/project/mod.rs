@@ -158,7 +158,9 @@ async fn prepare_project(
     let deployed = Deployed { services: running, tasks: &tasks };
 
     // Refuse a copy of the project folder, and a clone that lacks deployed files.
-    let local = LocalData::new(client, &folder, &stored.places, options).with_read_paths(running);
+    let local = LocalData::new(client, &folder, &stored.places, options)
+        .with_read_paths(running)
+        .with_covered_paths(stack, stored.data.as_deref());
     if !options.mounts.reset_mounts {
         local.check_not_copied(&tasks)?;
     }

@@ -85,7 +85,7 @@ fn heir<'d>(
     candidates.min_by_key(|service| !service.continues(old))
 }
 
-/// Returns how the new spec of a `service` loses data, or `None` if it keeps it. `old` says which volume or folder
+/// Returns how the new spec of a `service` loses data, once for each path. `old` says which volume or folder
 /// the service has had at one container path, such as the volume `db` at `/var/lib/mysql`. The first of these
 /// applies:
 ///
@@ -99,7 +99,7 @@ fn loss_of_use<'d>(
     old_image: Option<&ImagePaths>,
     service: &'d ServiceMounts<'d>,
     additions: &[&'d DataUse],
-) -> Option<LeftData<'d>> {
+) -> Vec<LeftData<'d>> {
     let has_volume_at = |image: &ImagePaths, target: &str| {
         image.paths.iter().any(|path| Path::new(path) == Path::new(target))
     };
@@ -122,7 +122,7 @@ fn loss_of_use<'d>(
     };
 
     // A volume of an image is new only if the last image is known to lack it.
-    let mut added = additions
+    let added = additions
         .iter()
         .filter(|new| new.kind() != Kind::ImageVolume || is_known_to_lack(old_image, &new.target));
 
@@ -130,18 +130,18 @@ fn loss_of_use<'d>(
     if has_lost_declaration
         && let Some(new) = added.clone().find(|new| new.kind() == Kind::ImageVolume)
     {
-        return Some(at_new_path(new, LossCause::MovedByImage));
+        return vec![at_new_path(new, LossCause::MovedByImage)];
     }
 
     let still_mounts_old_data = service.continues(old);
     if !still_mounts_old_data {
-        return Some(LeftData::at_old_path(service, old, LossCause::OtherPlace));
+        return vec![LeftData::at_old_path(service, old, LossCause::OtherPlace)];
     }
 
     // The old data is still mounted, but a new mount inside it can hide a part.
-    let covering =
-        added.find(|new| Path::new(&new.target).starts_with(&old.target) && !is_part_of(new, old));
-    covering.map(|new| at_new_path(new, LossCause::MountBelow))
+    let covering = added
+        .filter(|new| Path::new(&new.target).starts_with(&old.target) && !is_part_of(new, old));
+    covering.map(|new| at_new_path(new, LossCause::MountBelow)).collect()
 }
 
 /// Finds the uses of the `paths` that were deleted or replaced on their node.
@@ -184,6 +184,15 @@ impl<'d> LeftData<'d> {
     /// Whether the path gives up a folder in which the client has found nothing.
     fn is_empty(&self, facts: &DataFacts) -> bool {
         self.cause != LossCause::ReplacedFolder && facts.empty_paths.contains(&self.old.location)
+    }
+
+    /// Whether a new mount covers only a path at which the client has found nothing.
+    pub fn hides_nothing(&self, facts: &DataFacts) -> bool {
+        let Ok(inner) = Path::new(self.path).strip_prefix(&self.old.target) else { return false };
+        let covered = Path::new(&self.old.location).join(inner);
+
+        self.cause == LossCause::MountBelow
+            && facts.empty_paths.iter().any(|path| Path::new(path) == covered)
     }
 
     /// Names the place that has the data.
