@@ -17,6 +17,7 @@ pub mod moves;
 mod nested;
 mod node_needs;
 mod parts;
+mod path_warnings;
 mod rewrite;
 mod sources;
 pub mod superseded;

@@ -4,17 +4,16 @@ use std::{mem, path::Path};
 
 use protocol::{
     container_option::PortAddress,
-    finding::FindingCode,
+    finding::{Finding, FindingCode},
     project_path::volume_of,
     swarm::{
-        DirectMounts, FileUpload, FolderUpload, KeptSecret, MountPlace, PlacedMount, ProjectPath,
-        ServicePlaces,
+        DirectMounts, FileUpload, FolderUpload, KeptSecret, MountPlace, PlacedMount, ServicePlaces,
         mount_source::{Declaration, Kind},
     },
     wire::{ContainerSpec, Mount, ServiceSpec, mount::Type},
 };
 
-use super::{MountPlanner, RESET_ADVICE, kept_files::KeptFiles};
+use super::{MountPlanner, kept_files::KeptFiles};
 use crate::facts::volume_mount::VolumePlace;
 
 /// How much of the name of a sent file's secret may precede its checksum. Later versions add a number.
@@ -39,6 +38,21 @@ pub(super) fn secret_of(project: &str, key: &str) -> String {
 
 fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
     spec.container_mut().expect("every service of a stack has one")
+}
+
+/// Returns the warning that local edits of `own_key` do not reach the volume that stands for `volume_key`.
+fn unsent_changes_warning(
+    service: &str,
+    own_key: &str,
+    volume_key: &str,
+    place: &MountPlace,
+) -> Finding {
+    let statement = format!("{own_key} counts as data, so its local changes are not sent");
+    let way_to_send =
+        if place.is_file { "as `source`".to_owned() } else { format!("mount {volume_key} again") };
+    let remedy = format!("declare it under x-swarm.files as `data`, or {way_to_send} to send them");
+
+    FindingCode::FolderUnsent.of_service(service, statement).with_remedy(remedy)
 }
 
 impl MountPlanner<'_> {
@@ -354,48 +368,13 @@ impl MountPlanner<'_> {
         container(spec).mounts.push(Mount { source: path, ..mount });
     }
 
-    /// Tells the user if the `path` that a service gets for `mount` may not have the files that they expect.
-    fn warn_of_unexpected_files(
-        &mut self,
-        mount: &Mount,
-        path: &str,
-        name: &str,
-        home: Option<&str>,
-    ) {
-        let key = self.sources.key(mount);
-
-        let is_on_this_machine = self.is_local(home) || self.sources.is_of_node(mount);
-        let is_requested_path = is_on_this_machine && self.is_source_of(mount, path);
-        if !is_requested_path {
-            let node = home.map_or("its nodes".to_owned(), |home| self.node_name(home));
-            let advice = if mount.readonly { "" } else { "if no task writes to it, add :ro; " };
-            let statement =
-                format!("{key} is still {path} on {node}, and not the path in this project folder");
-            let remedy = format!("{advice}{RESET_ADVICE}");
-            let finding = FindingCode::MountElsewhere.of_service(name, statement);
-            self.findings.push(finding.with_remedy(remedy));
-        }
-        if home.is_none() {
-            let statement = format!("{key} is mounted from whichever node runs the task");
-            self.findings.push(FindingCode::NodePath.of_service(name, statement));
-        }
-
-        // Another project may have moved its data from this path into a volume.
-        let is_original =
-            |moved: &&ProjectPath| home == Some(&moved.node_id) && moved.provides(path);
-        if let Some(moved) = self.cluster.project.moved_paths.iter().find(is_original) {
-            let statement = format!(
-                "{key} is outdated, because the project {} has moved that data to volume {}",
-                moved.project,
-                moved.name()
-            );
-            let finding = FindingCode::MountElsewhere.of_service(name, statement);
-            self.findings.push(finding.with_remedy("mount that volume as an external one"));
-        }
-    }
-
-    /// Replaces a bind mount by its volume, or by a part of an outer folder's volume, and plans the upload that fills it.
-    /// Tells the user which volume that is, and whether local changes no longer reach it.
+    /// Adds a volume to `spec` in place of a bind mount, and plans the upload that fills the volume. Tells the user
+    /// which volume that is, and warns if local edits no longer reach it.
+    ///
+    /// A *key* is the source as the project names it, such as `./data/db`. If `place` says that the source is a part
+    /// of an outer folder, such as `./data`, the service mounts a subfolder of that folder's volume.
+    ///
+    /// Fails if the source is now a data file, but its volume was created for a folder.
     fn mount_volume(
         &mut self,
         mount: Mount,
@@ -404,15 +383,14 @@ impl MountPlanner<'_> {
     ) -> Result<(), String> {
         let own_key = self.sources.key(&mount);
         let is_part = !place.part_of.is_empty();
-        // The volume is named after the outer folder if the mount is only a part of that.
-        let key = if is_part { &place.part_of } else { own_key };
-        let volume = volume_of(self.project.stack, key);
+        let volume_key = if is_part { &place.part_of } else { own_key };
+        let volume = volume_of(self.project.stack, volume_key);
 
         let is_declared_data = self.is_declared(&mount, Declaration::Data);
         let is_data_file = is_declared_data && self.is_file(&mount);
         if is_data_file && place.is_folder_with_own_volume() {
             return Err(format!(
-                "{key} was first deployed as a folder: give the file another name, and mount that"
+                "{volume_key} was first deployed as a folder: give the file another name, and mount that"
             ));
         }
 
@@ -423,27 +401,22 @@ impl MountPlanner<'_> {
             self.parts.insert(mount.source.clone());
         }
 
-        // An outer folder that no service mounts any more has no source to upload.
-        let source = self.sources.with_key(key);
-        if let Some(source) = source {
+        // The client uploads only what some service mounts. So there is no source if `./data/db` is still mounted,
+        // but `./data` no longer is.
+        let upload_source = self.sources.with_key(volume_key);
+        if let Some(source) = upload_source {
             let upload = FolderUpload {
                 volume: volume.clone(),
-                key: key.to_owned(),
+                key: volume_key.to_owned(),
                 source: source.to_owned(),
             };
             self.plan.folders.insert(volume, upload);
         }
 
-        let ignores_local_changes = place.is_file || source.is_none();
+        // A user who has declared the source as data already expects that local edits do not reach the volume.
+        let ignores_local_changes = place.is_file || upload_source.is_none();
         if ignores_local_changes && !is_declared_data {
-            let statement = format!("{own_key} counts as data, so its local changes are not sent");
-            let way_to_send =
-                if place.is_file { "as `source`".to_owned() } else { format!("mount {key} again") };
-            let remedy =
-                format!("declare it under x-swarm.files as `data`, or {way_to_send} to send them");
-            self.findings.push(
-                FindingCode::FolderUnsent.of_service(spec.name(), statement).with_remedy(remedy),
-            );
+            self.findings.push(unsent_changes_warning(spec.name(), own_key, volume_key, place));
         }
 
         VolumePlace::of(self.project.stack, own_key, place).mount(mount, spec)

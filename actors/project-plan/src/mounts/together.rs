@@ -101,9 +101,24 @@ impl MountPlanner<'_> {
         self.network_groups.iter().find(is_member).map(Vec::as_slice)
     }
 
-    /// Returns the node for services that share a network. A node to which a member is already tied comes first.
-    /// Fails if the members are tied to different nodes, or if no node suits them all.
+    /// Returns the ID of the node that runs all services of `group`, which share one network namespace.
+    ///
+    /// A node to which a member is already tied comes first, then a node whose Docker engine has the networks that a
+    /// member joins, then any suitable node. Fails if the members are tied to different nodes, or if no node suits
+    /// them.
     pub(super) fn home_of_group(&self, group: &[ServiceSpec]) -> Result<String, String> {
+        if let Some(node_id) = self.node_tied_to_group(group)? {
+            return Ok(node_id);
+        }
+        if let Some(member) = group.iter().find(|member| self.joins_engine_network(member)) {
+            return self.home_for_engine_networks(member);
+        }
+        self.node_suiting_group(group)
+    }
+
+    /// Returns the node that a member of `group` cannot leave, for example because its data is there. `None` if all
+    /// members can run anywhere. Fails if members are tied to different nodes.
+    fn node_tied_to_group(&self, group: &[ServiceSpec]) -> Result<Option<String>, String> {
         let mut homes = BTreeSet::new();
         for member in group {
             homes.extend(self.recorded_home(member)?.or_else(|| self.fixed_node(member)));
@@ -116,14 +131,12 @@ impl MountPlanner<'_> {
                 nodes.join(" and ")
             ));
         }
-        if let Some(home) = homes.pop_first() {
-            return Ok(home);
-        }
-        if let Some(member) = group.iter().find(|member| self.joins_engine_network(member)) {
-            return self.home_for_engine_networks(member);
-        }
+        Ok(homes.pop_first())
+    }
 
-        // Nothing ties the group to a node, so the local node is preferred among those that suit every member.
+    /// Returns a node on which every member of `group` can start now, preferably the one with the project's folder.
+    /// Fails if there is none.
+    fn node_suiting_group(&self, group: &[ServiceSpec]) -> Result<String, String> {
         let suits_all = |node: &&Node| {
             group.iter().all(|member| node.fitness_for(member) == Fitness::StartsNow)
         };

@@ -22,7 +22,12 @@ use crate::{
     edit::edited_spec,
 };
 
-/// Returns the stages that start the named services and their companions. A restart also adds its warnings.
+/// Returns the stages of `start` or `restart`. The services of one stage start together, and a stage begins once the
+/// previous one has succeeded.
+///
+/// The command covers the named services and, if `verb` asks for these "companions", their dependencies or the
+/// services that depend on them with `restart: true`. A restart also adds warnings to `context`. Fails if a service
+/// cannot start as requested, for example with a second replica on the files of a database.
 pub(super) fn plan(
     context: &mut PlanContext<'_>,
     verb: &StartVerb,
@@ -44,6 +49,8 @@ pub(super) fn plan(
         }
     }
 
+    // A level has the services whose dependencies are all in earlier levels. It is split further so that the members
+    // of a group, such as the servers of one database cluster, do not all restart at once.
     let mut stages = Vec::new();
     for level in context.graph.levels(&services) {
         for batch in split_by_groups(project, level) {

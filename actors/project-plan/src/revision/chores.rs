@@ -20,8 +20,11 @@ use rollout::{
 
 use crate::data::renewal::renewal_of;
 
-/// Returns what a request asks the leader to do beside writing specs, such as emptying ("renewing") volumes. Adds a
-/// finding for each emptied volume, and fails if its service cannot be stopped for that.
+/// Returns the "chores" of a deployment, which are what the leader does beside writing specs: it empties ("renews")
+/// volumes, overwrites files in volumes with uploaded ones, deletes unused secrets and configs, and sets the update
+/// order of a service after the rollout. A request without facts about its project has no chores.
+///
+/// Adds a finding for each emptied volume. Fails if the user asks to empty a volume whose service cannot be stopped.
 pub(super) fn plan(
     request: &DeployStackRequest,
     cluster: &ClusterFacts<'_>,
@@ -42,19 +45,21 @@ pub(super) fn plan(
             chores.deferred_orders.push(DeferredOrder { service: service.clone(), ..*order });
         }
 
+        // These are the volumes of `up --renew-anon-volumes`. Those of a removed service with the same name stay intact.
         let mut volumes = facts.renewed_volumes.clone();
         volumes.retain(|volume| !is_of_earlier_service(&volume.name, &service, cluster));
-        if volumes.is_empty() {
-            chores.renewals.extend(renewal_for_new_image(spec, project, cluster, findings));
-            continue;
-        }
 
-        check_renewal(&service, cluster)?;
-        for volume in &volumes {
-            let statement = format!("volume {} is emptied", volume.name);
-            findings.push(FindingCode::VolumeRenewed.of_service(&service, statement));
+        let is_renewal_requested = !volumes.is_empty();
+        if is_renewal_requested {
+            check_renewal(&service, cluster)?;
+            for volume in &volumes {
+                let statement = format!("volume {} is emptied", volume.name);
+                findings.push(FindingCode::VolumeRenewed.of_service(&service, statement));
+            }
+            chores.renewals.push(VolumeRenewal { service, volumes });
+        } else if let Some(renewal) = renewal_for_new_image(spec, project, cluster, findings) {
+            chores.renewals.push(renewal);
         }
-        chores.renewals.push(VolumeRenewal { service, volumes });
     }
 
     // Volumes are emptied and overwritten in a phase of preparation, before the specs are written.

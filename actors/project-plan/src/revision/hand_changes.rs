@@ -49,8 +49,11 @@ pub(super) fn undone(
     Some(finding.with_remedy("to keep a change, put it into the compose file"))
 }
 
-/// Returns the settings of a spec that only users change. It leaves out node pins, the sources of mounts, secrets and
-/// the number of replicas, because moves, restarts and the autoscaler change those too.
+/// Returns the settings of a spec as text that can be compared, each under its name for users, such as "the port
+/// 80:8080". A difference between two results shows what a user has changed.
+///
+/// It leaves out constraints that pin the service to one node, the sources of mounts, secrets and the number of
+/// replicas, because volume moves, restarts and the autoscaler change those without a user's edit.
 fn settings_of(spec: &ServiceSpec) -> NamedSettings {
     let spec = canonical(spec);
     let mut settings = NamedSettings::new();

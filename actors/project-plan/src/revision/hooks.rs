@@ -16,8 +16,12 @@ use rollout::{
     second_writer::{continuously_written, keeps_declared_volumes},
 };
 
-/// Plans to stop each service whose `pre_start` hooks would use its data while its old tasks still write to it. The
-/// findings name the services that are stopped for this reason, and those that cannot be stopped.
+/// Plans to stop each service whose `pre_start` hooks would use its data while its old tasks still write to it, as
+/// when a hook migrates the files of a running database. A hook is a job among the `wanted` specs that names the
+/// service as its owner.
+///
+/// Adds each stop to `chores`, and its reason to `causes`. Returns a finding for each service that is stopped only
+/// for its hooks, and a warning for each that should be stopped but cannot be.
 pub(super) fn stop_writers(
     wanted: &[&ServiceSpec],
     cluster: &ClusterFacts<'_>,
@@ -29,6 +33,7 @@ pub(super) fn stop_writers(
 
     for spec in wanted.iter().filter(|spec| with_hooks.contains(spec.name())) {
         let name = spec.name();
+        // A hook can also reach the data through the anonymous volumes that the image of its service declares.
         let mut hooks = wanted.iter().filter(|job| job.hook_owner() == Some(name));
         let shares_image_volumes = hooks
             .any(|job| job.compose.as_ref().is_some_and(|compose| compose.hook_volumes.is_some()));
@@ -43,9 +48,10 @@ pub(super) fn stop_writers(
             continue;
         }
 
+        // The leader stops every service in `renewals` before the rollout, in order to empty the listed volumes. An
+        // entry without volumes therefore only stops the service.
         let is_stopped_anyway = chores.renewals.iter().any(|renewal| renewal.service == name);
         if !is_stopped_anyway {
-            // A renewal stops its service, even without a volume to empty.
             chores.renewals.push(VolumeRenewal { service: name.to_owned(), volumes: Vec::new() });
             chores.is_preparing = true;
             causes.insert(name.to_owned(), ReplaceCause::StoppedForHooks);

@@ -63,19 +63,25 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Plans a deployment. The error says why nothing may be deployed, and what to do instead.
+    /// Plans a deployment: the specs to write and their order, the work beside that (`chores`), the new records of
+    /// the project's files and volumes, and the notes and warnings for the user (`findings`). Stores nothing.
+    ///
+    /// Fails if the request is invalid, or if the plan has a "harm" that the request does not accept: a dangerous
+    /// consequence, such as a service that loses its data. The error says what to do instead.
     pub fn of_deployment(
         mut request: DeployStackRequest,
         cluster: &ClusterFacts<'_>,
     ) -> Result<Self, String> {
         let facts = request.facts.clone().unwrap_or_default();
 
+        // Check the request, and find the HTTP routes that it takes from other stacks and the volumes that it empties.
         let mut findings = check_request(&request, cluster)?;
         let route_holders = takeover::plan(&request, cluster, &mut findings)?;
         let mut chores = chores::plan(&request, cluster, &mut findings)?;
         findings.extend(writers::keep_single_writers(&mut request.services, cluster));
 
-        // The specs are final once the replacements are planned. The later steps only read them.
+        // Force new tasks where the spec is the same but, for example, a mounted file was edited. This is the last
+        // change to the specs.
         let mounted_files = mounted_files::updated_record(&facts, cluster, &mut findings);
         let mut causes = replacements::force_where_needed(
             &mut request.services,
@@ -89,7 +95,7 @@ impl Plan {
         findings.extend(hooks::stop_writers(&wanted, cluster, &mut chores, &mut causes));
         findings.extend(advice(&wanted, &facts, cluster));
 
-        // A harm is a finding that stops the deployment unless the request accepts it.
+        // Find the dangers to data, also to that of the deployed services which stay without being in the request.
         let data_facts = facts.data.unwrap_or_default();
         findings.extend(harms_of_specs(&wanted, &data_facts, cluster));
         let staying = staying_services(&request, &data_facts, cluster);

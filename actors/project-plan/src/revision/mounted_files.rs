@@ -17,8 +17,11 @@ use rollout::{object::task::is_wanted, plan::ClusterFacts};
 /// The recorded time of a file that is not known to have had another content.
 const NEVER_EDITED: i64 = 0;
 
-/// Returns the new record of mounted files: each file that the client reports, with the time of its last edit, and the
-/// recorded files of the other deployed services. Warns of a file without a record that may have been edited.
+/// Returns the new record of the single files that services mount, such as `./nginx.conf`, each with its checksum and
+/// the time of its last edit. A later step replaces the tasks that are older than that time.
+///
+/// The record has each file that the client reports. A deployed service for which the client reports none keeps its
+/// recorded files. Adds a warning for a file that was not recorded before and is newer than a task that mounts it.
 pub(super) fn updated_record(
     facts: &ProjectFacts,
     cluster: &ClusterFacts<'_>,
@@ -28,7 +31,7 @@ pub(super) fn updated_record(
     let recorded =
         BTreeMap::from_iter(earlier.clone().map(|file| ((&file.service, &file.target), file)));
 
-    // A client on another machine reports no files.
+    // A client on another machine cannot see the files and reports none, which must not erase their record.
     let is_reported =
         |name: &str| facts.services.get(name).is_some_and(|service| !service.files.is_empty());
     let kept = earlier
@@ -41,9 +44,10 @@ pub(super) fn updated_record(
 
             file.changed_unix_nanos = match recorded.get(&(service, &file.target)) {
                 Some(known) if known.checksum == file.checksum => known.changed_unix_nanos,
-                // The content has changed. With a time in the future, every deployment would replace the tasks again.
+                // The content has changed. The time is capped at the present: with a time in the future, even new
+                // tasks would be older than the edit, and every deployment would replace them again.
                 Some(_) => file.changed_unix_nanos.min(cluster.unix_nanos),
-                // Without an earlier checksum, an edit can only be suspected.
+                // Without an earlier checksum, a recent time may come from a mere copy. So warn, but replace no task.
                 None => {
                     findings.extend(possible_edit(&file, cluster));
                     NEVER_EDITED

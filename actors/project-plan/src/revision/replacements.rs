@@ -16,8 +16,11 @@ use rollout::{
 
 use super::mounted_files::has_older_task;
 
-/// Finds the deployed services that need new tasks for a cause outside their spec, such as an edited file, and returns
-/// the causes by service. Where all tasks must be replaced, it changes the spec to force that.
+/// Finds the deployed services that need new tasks for a cause outside their spec, such as an edited file, and
+/// returns the causes by service. Where all tasks must be replaced, it raises the `force_update` counter in the spec.
+///
+/// Adds a finding for each such service. A service that cannot get new tasks, because it runs on a schedule or only
+/// an admin may change it, gets a finding that says so and is left out of the result.
 pub(super) fn force_where_needed(
     services: &mut [StackService],
     facts: &ProjectFacts,
@@ -33,8 +36,8 @@ pub(super) fn force_where_needed(
         starting: BTreeSet::new(),
     };
 
-    // The cause of a service depends on services that precede it in the request. A hook is the exception: it precedes
-    // its service but depends on it, so the hooks are examined last.
+    // A service can need new tasks because a dependency gets them, and the request lists dependencies first. A
+    // `pre_start` hook is listed before its service too, but runs only if that service starts. So hooks are examined last.
     let mut specs = Vec::from_iter(services.iter_mut().filter_map(|service| service.spec.as_mut()));
     specs.sort_by_key(|spec| spec.hook_owner().is_some());
 
@@ -58,6 +61,7 @@ pub(super) fn force_where_needed(
                 causes.insert(name, cause);
             }
         }
+        // Later services need to know whether this one gets new tasks, also if a changed spec is the reason.
         search.record(spec);
     }
 

@@ -33,9 +33,12 @@ pub(super) enum RoomForStack {
     TooLittle,
 }
 
-/// Writes the due operations in their order while they fit, and records the progress in `stack`. Returns whether the
-/// caller can still store `stack` in the same transaction. An error ends the rollout: another client has changed a
-/// service, or a write is refused.
+/// Performs the `due` operations of a rollout in their order, and records the progress in `stack`. An operation
+/// creates, updates or removes one service, or frees its ports for another. Stops early when the transaction is full,
+/// or at a service whose port is not free yet; a later call continues there.
+///
+/// Returns whether the caller can still store `stack` in the same transaction. An error ends the rollout: another
+/// client has changed a service, or a write is refused.
 pub(super) fn advance(
     tx: &mut Transaction,
     stack: &mut Stack,
@@ -57,6 +60,7 @@ pub(super) fn advance(
 
     for &operation in due {
         let step = stack.steps[operation.position()].clone();
+        // Some steps write an unknown amount, such as many tasks, so they share their transaction with no other step.
         let is_alone = needs_own_transaction(&step);
         let is_full = tx.len() >= SERVICE_WRITES_MAX || (is_alone && !tx.is_empty());
         if is_full || lacks_port(tx, stack, planner, operation) {
@@ -97,8 +101,12 @@ struct Batch<'b> {
 }
 
 impl Batch<'_> {
-    /// Writes the service of a step, and then resumes its failed update or replaces its ended replicas if the step asks
-    /// for that. Fails if the author may not change the service.
+    /// Performs one operation on the service of `step`: writes or removes the service, or only frees ports that
+    /// another service needs. Afterwards, if the step asks for that, it "revives" the service: resumes its failed
+    /// update or replaces its ended replicas.
+    ///
+    /// Returns `NeedsNextTransaction` if the write, or the rest of the revival, does not fit into `tx`. The caller
+    /// then repeats the operation. Fails if the author may not change the service, or if the write is refused.
     fn perform(
         &mut self,
         tx: &mut Transaction,
@@ -112,6 +120,7 @@ impl Batch<'_> {
         }
 
         let is_apply = matches!(operation, Operation::Apply(_));
+        // A successor is the service that takes over the HTTP routes of a service that this rollout removes.
         let passes_routes_to_successor = is_apply && !step.successor.is_empty();
         if passes_routes_to_successor {
             hand_over(tx, stack, self.planner, &self.rights, step, self.now)?;
@@ -126,8 +135,8 @@ impl Batch<'_> {
             write.apply(tx, step, &self.revision, self.now, random)?;
         }
 
-        // An early release of ports starts no tasks.
-        if !is_apply {
+        let only_releases_ports = !is_apply;
+        if only_releases_ports {
             return Ok(Progress::Done);
         }
         match revive(tx, step, &self.revision, self.now, random)? {

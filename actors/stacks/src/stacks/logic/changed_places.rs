@@ -21,8 +21,12 @@ const SERVICES_MAX: usize = 64;
 /// How large these services can be together. They share a transaction with the revision.
 const BYTES_MAX: usize = 128 << 10;
 
-/// Writes the planned places, which are the facts of pins and mounts, into the services that a rollout does not update.
-/// Skips a service that the author may not change, or that exceeds the limits of one deployment.
+/// Updates the "places" in the specs of the services that a rollout otherwise leaves unchanged. Places are notes on
+/// where the node constraint and the mounts of a spec come from, such as "the volume at `/data` stands for `./data`".
+/// They do not affect tasks, so they are written directly, without an update of the service.
+///
+/// Does nothing until all managers are upgraded. Skips a service that the author may not change, or that exceeds
+/// `SERVICES_MAX` or `BYTES_MAX`; the next deployment tries again.
 pub(super) fn store(
     tx: &mut Transaction,
     planner: &Planner,

@@ -173,8 +173,11 @@ fn is_stale(stack: &Stack, revision: &StackRevision, now: PlanTime) -> bool {
 }
 
 impl FollowedRollout {
-    /// Begins to follow the rollout of a revision: loads its specs and, for a rollback, adapts them to the present
-    /// cluster. The error says how the rollout ends if it cannot begin.
+    /// Returns the state with which this leader follows the rollout of `revision`. Loads its specs and, for a
+    /// rollback, adapts them to the present cluster.
+    ///
+    /// The error is the outcome to record for a rollout that cannot begin: `Superseded` if it has waited so long for
+    /// a leader that its client has given up, and `Failed` if its specs cannot be loaded.
     fn begin(
         view: &View,
         stack: &Stack,
@@ -189,13 +192,14 @@ impl FollowedRollout {
         let mut content = content::load(view, &stack.name, revision)
             .map_err(|error| RolloutEnd::Failed(error.to_string()))?;
         if revisions::is_rollback(revision) {
-            // The findings are dropped here, because the plan of the rollback has already reported them.
+            // `adapt` returns warnings for the user. They are ignored, because the plan of the rollback has reported them.
             restored_specs::adapt(view, &mut content);
         }
         if revision.kind() == RevisionKind::AutomaticRollback
             && let Some(failed) = stack.revisions.get(1)
         {
-            // The rollback must not lose the restrictions and volumes of the failed revision, which precedes it.
+            // Revisions are sorted newest first, so the second one is the failed deployment that this rollback undoes.
+            // No user has reviewed the old specs, so they keep the restrictions and volumes of that deployment.
             let volumes = &revision.kept_volumes;
             restored_specs::keep_safe(view, &stack.name, failed, volumes, &mut content.services);
         }
@@ -348,8 +352,11 @@ impl FollowedRollout {
         Some(RolloutEnd::Failed(message))
     }
 
-    /// Updates the wait for each written service that has not reached its goal, and sets the time
-    /// of the next poll. Returns the message for the first service that has failed.
+    /// Looks at the tasks of each service that the rollout has written, and records in `self.waits` how far the
+    /// service has come. `until` says how far it must come, its "goal"; a service that is there already is skipped.
+    /// Also sets the time of the next poll.
+    ///
+    /// Returns the error message for the first service that has failed, or `None` if none has.
     fn poll(&mut self, view: &View, stack: &Stack, until: Wait, now: Instant) -> Option<String> {
         let mut task_count = 0;
         let mut first_failure = None;
@@ -357,13 +364,14 @@ impl FollowedRollout {
         let written_steps = stack.steps.iter().filter(|step| step.is_done);
         for step in written_steps {
             let name = &step.name;
-            // The other members of its group wait for this service, so its failure must end the rollout.
+            // The members of a group, such as the servers of one database cluster, are updated one after another. So a
+            // member is watched to the end whatever `until` says: if it failed unnoticed, the others would wait forever.
             let is_member = self.planner.spec(name).and_then(group_of).is_some();
             let goal = goal(step, if is_member { Wait::All } else { until });
 
             let new_wait = || wait_for_step(step, goal);
             let wait = self.waits.entry(name.clone()).or_insert_with(new_wait);
-            // The goal of an existing wait rises when the last service is written.
+            // An existing wait may have a lower goal: the caller passes `Wait::All` once the last service is written.
             wait.goal = goal;
             if wait.reached >= goal {
                 continue;
@@ -385,12 +393,15 @@ impl FollowedRollout {
             }
         }
 
-        // A poll reads every service and task, so large rollouts are polled less often.
+        self.schedule_next_poll(stack, task_count, now);
+        first_failure
+    }
+
+    /// Sets the time of the next poll. A poll reads every service and task, so large rollouts are polled less often.
+    fn schedule_next_poll(&mut self, stack: &Stack, task_count: u32, now: Instant) {
         let for_tasks = POLL_INTERVAL_PER_TASK * task_count;
         let for_services = EARLY_POLL_INTERVAL_PER_SERVICE * stack.steps.len() as u32;
         self.next_poll = now + POLL_INTERVAL + for_tasks;
         self.earliest_poll = now + EARLY_POLL_INTERVAL + for_services + for_tasks;
-
-        first_failure
     }
 }

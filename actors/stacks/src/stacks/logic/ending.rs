@@ -89,8 +89,12 @@ pub fn finish(view: &View, stack: &mut Stack, end: RolloutEnd, now: Timestamp) {
     }
 }
 
-/// Adds a revision that restores the last good specs after a failure, or returns why that is not possible. The new
-/// revision has the ID and the author of the failed revision, so it has no more rights than that author.
+/// Begins the automatic rollback of the newest revision, which has failed: adds a revision with the last specs that
+/// have worked, and replaces the steps of `stack` by those that lead there. The new revision has the ID and the
+/// author of the failed one, so it has no more rights than that author.
+///
+/// Returns the reason, and leaves `stack` unchanged, if another client has changed one of the services meanwhile, or
+/// if no earlier revision can be restored.
 fn roll_back(view: &View, stack: &mut Stack, now: Timestamp) -> Result<(), String> {
     // A rollback must not undo the work of another client.
     for step in &stack.steps {

@@ -112,8 +112,12 @@ impl<'v> AuthorRights<'v> {
     }
 }
 
-/// Limits the facts of a deployment to what a deployer may send: removes its moved folders and mounted files, and fails
-/// if it asks for something that needs an admin. The facts of an admin stay as they are.
+/// Limits `facts`, which a client sends along with its specs, to what a deployer may send. A deployer is an operator
+/// who may deploy but has no access to the files of nodes. The facts of any other author stay as they are.
+///
+/// Removes the reports of moved project folders and of mounted files. Fails if the deployer asks to lift the
+/// protection that the stored `record` gives the project's data, to empty a volume, or to overwrite files in a volume
+/// of a service that only admins may change.
 pub(super) fn restrict_deployer_facts(
     view: &View,
     author: &RevisionAuthor,
@@ -125,7 +129,8 @@ pub(super) fn restrict_deployer_facts(
     }
 
     if let Some(data) = &mut facts.data {
-        // A move would give an admin's rollback other paths of a node.
+        // A rollback redirects bind mounts to the new path of a moved folder. By reporting a false move, a deployer
+        // could choose which path of a node an admin's rollback mounts.
         data.moved_folders.clear();
 
         let lifts_protection = record.is_protected && data.protects == Some(false);
@@ -136,7 +141,8 @@ pub(super) fn restrict_deployer_facts(
     }
 
     for service in facts.services.values_mut() {
-        // Only admins mount files of a node. A plan would tell a deployer whether a guessed checksum is right.
+        // The plan says whether a reported checksum differs from the recorded one. A deployer could use that to test
+        // guesses about the content of a file that an admin has mounted.
         service.files.clear();
 
         if !service.renewed_volumes.is_empty() {
@@ -172,34 +178,24 @@ pub fn check_takeover(view: &View, author: &RevisionAuthor, stack: &Stack) -> Re
     Ok(())
 }
 
-/// Checks the size of the places that the leader has planned, and the author's right to change them. A deployer cannot
-/// change places on nodes: an admin's next deployment would bind-mount the paths that the deployer has chosen.
+/// Checks that `author` may store `new` as the record of a stack. The record has the "place" of each mounted source
+/// such as `./data`, which is a path on a node or a volume, and the node of each pinned service.
+///
+/// Fails if the record exceeds the limits. For a deployer, it also fails if the record changes a path on a node, or
+/// the volume or node of a service that only admins may change. Later deployments follow the record, so an admin
+/// would otherwise mount what the deployer has chosen.
 pub(crate) fn check_places(
     view: &View,
     author: &RevisionAuthor,
     stack: &str,
     new: &ProjectRecord,
 ) -> Result<(), Error> {
-    // IDs do not count towards the limit, so that the places that an earlier release has stored without IDs still fit.
-    let mut without_ids = new.clone();
-    without_ids.places.values_mut().for_each(|place| place.id.clear());
-
-    let stored = view.project(stack);
-    let is_too_large = without_ids.encoded_len() > PLACES_BYTES_MAX;
-    let is_one_too_many = stored.is_none() && view.projects().count() >= STACKS_MAX;
-    if is_too_large || is_one_too_many {
-        return Err(Error::invalid(format!(
-            "managers remember {} KiB of mounted paths for each of {STACKS_MAX} stacks: use named \
-             volumes",
-            PLACES_BYTES_MAX / 1024
-        )));
-    }
-
+    check_record_limits(view, stack, new)?;
     if !author.is_deployer {
         return Ok(());
     }
 
-    let stored = stored.unwrap_or_default();
+    let stored = view.project(stack).unwrap_or_default();
     if changes_bind_mounts(&stored, new) || drops_admin_volume(view, &stored, new) {
         let text = "Permission denied: a deployer cannot use bind mounts, or replace them: ask an \
                     admin";
@@ -209,6 +205,25 @@ pub(crate) fn check_places(
     if let Some(name) = moved_admin_service(view, &stored, new) {
         return Err(Error::PermissionDenied(format!(
             "Permission denied: a deployer cannot choose the node of service {name}: ask an admin"
+        )));
+    }
+    Ok(())
+}
+
+/// Fails if `new` is too large to store, or if `stack` has no record yet and the cluster has no room for another.
+fn check_record_limits(view: &View, stack: &str, new: &ProjectRecord) -> Result<(), Error> {
+    // IDs do not count towards the limit, so that the places that an earlier release has stored without IDs still fit.
+    let mut without_ids = new.clone();
+    without_ids.places.values_mut().for_each(|place| place.id.clear());
+
+    let is_new_stack = view.project(stack).is_none();
+    let is_too_large = without_ids.encoded_len() > PLACES_BYTES_MAX;
+    let is_one_too_many = is_new_stack && view.projects().count() >= STACKS_MAX;
+    if is_too_large || is_one_too_many {
+        return Err(Error::invalid(format!(
+            "managers remember {} KiB of mounted paths for each of {STACKS_MAX} stacks: use named \
+             volumes",
+            PLACES_BYTES_MAX / 1024
         )));
     }
     Ok(())

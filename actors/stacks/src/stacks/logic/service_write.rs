@@ -76,8 +76,8 @@ impl ServiceWrite {
         }
     }
 
-    /// Creates, updates or removes the service of a step, as the calls of the control API do. After an update, it
-    /// also corrects the previous spec or the restart counters if the cause of the step needs that.
+    /// Creates, updates or removes the service of a step, as the calls of the control API do, and fails where they
+    /// would. `revision` is the deployment or rollback to which the step belongs.
     pub(super) fn apply(
         self,
         tx: &mut Transaction,
@@ -90,13 +90,14 @@ impl ServiceWrite {
             Self::Put(valid) => valid,
             Self::Remove => return service::remove(tx, &step.service_id),
         };
-        // A spec that a rollback restores goes to all tasks, without canaries.
+        // A rollback updates all tasks, and does not first try its spec on a few canary tasks.
         valid.is_restored = revisions::is_rollback(revision);
 
+        // A `pre_start` hook can share volumes that are named after the ID of its service, and is written before that
+        // service exists. So the hook reserves the ID, and the creation of the service takes it.
         reserved_ids::reserve_for_hook(tx, valid.spec(), random)?;
 
         let Some(before) = observe::service(tx, step).cloned() else {
-            // The service is new. Its hook may have reserved an ID for it.
             let id = reserved_ids::take(tx, valid.spec(), random)?;
             return service::create(tx, id, &valid, now);
         };
@@ -109,19 +110,31 @@ impl ServiceWrite {
             now,
         )?;
 
-        let cause = step.cause();
-        let was_stopped_by_rollout =
-            matches!(cause, ReplaceCause::RenewedVolumes | ReplaceCause::StoppedForHooks);
-        if was_stopped_by_rollout {
-            undo_stop_in_previous_spec(tx, &step.service_id)?;
-        }
-        // As under Compose, a deployment starts the containers that have ended, and does not replace them.
-        if cause == ReplaceCause::Ended {
-            let after = service::get(tx, &step.service_id)?.clone();
-            restart_counters::record(tx, &before, &after)?;
-        }
-        Ok(())
+        correct_after_update(tx, step, &before)
     }
+}
+
+/// Corrects what an ordinary update gets wrong if the rollout has stopped the service, or only starts its ended tasks
+/// again. `before` is the service as it was before the update.
+fn correct_after_update(
+    tx: &mut Transaction,
+    step: &RolloutStep,
+    before: &Service,
+) -> Result<(), Error> {
+    let cause = step.cause();
+    let was_stopped_by_rollout =
+        matches!(cause, ReplaceCause::RenewedVolumes | ReplaceCause::StoppedForHooks);
+    if was_stopped_by_rollout {
+        undo_stop_in_previous_spec(tx, &step.service_id)?;
+    }
+
+    // As under Compose, a deployment starts the containers that have ended, and does not replace them. Recording the
+    // update as a restart lets the new tasks reuse those containers.
+    if cause == ReplaceCause::Ended {
+        let after = service::get(tx, &step.service_id)?.clone();
+        restart_counters::record(tx, before, &after)?;
+    }
+    Ok(())
 }
 
 /// Gives the previous spec of a service the present number of replicas. It has none after the stop for

@@ -88,8 +88,11 @@ fn write_one(
     rewrite_service(tx, step, &ValidService::checked_before(spec), UpdateKind::Completion, now)
 }
 
-/// Removes the routes that the service of `step` takes over from the services that have them now. The author must have
-/// the right to change those services too.
+/// Removes the HTTP routes that the service of `step` (the taker) takes over from the services that have them now
+/// (the holders). It does not give the routes to the taker. Skips a holder that no longer exists or no longer has
+/// these routes, and does nothing if the taker has no planned spec.
+///
+/// Fails if the author may not change a holder, or if its update is refused.
 pub(super) fn release_routes(
     tx: &mut Transaction,
     step: &RolloutStep,

@@ -57,8 +57,12 @@ enum RevisionPayloads {
 }
 
 impl Submission {
-    /// Checks a deployment, and prepares a revision with its specs. If `places` is given, it replaces the
-    /// stored record of where the mounts of the project are.
+    /// Checks and plans a deployment, and returns it as a submission: a revision with its specs that is not stored
+    /// yet. `places` is the new record of where the project's mounts are, such as `./data` in a volume; `None` keeps
+    /// the stored record.
+    ///
+    /// Fails if the request is invalid, needs rights that `author` lacks, is refused by the plan, or exceeds a size
+    /// limit.
     pub(super) fn of_specs(
         view: &View,
         mut request: DeployStackRequest,
@@ -80,24 +84,28 @@ impl Submission {
         submission.places = places;
         submission.restrictions.clone_from(&request.restrictions);
         submission.revision.options = request.options;
+        // Payloads are the secrets and configs of the project.
         let payload_ids = existing_payloads(view, mem::take(&mut request.payload_ids));
 
         resolve_settings(&mut request.services, &cluster.running, client)?;
         admit_facts(view, &submission.author(), &mut request, &mut cluster)?;
+
+        // The plan consumes the request, so the values that are needed afterwards are read first.
         let is_for_run = request.facts.as_ref().is_some_and(|facts| facts.is_for_run);
-        let commit = request.facts.as_ref().map(provenance::commit).unwrap_or_default();
+        let git_commit = request.facts.as_ref().map(provenance::commit).unwrap_or_default();
         submission.plan =
             Plan::of_deployment(request, &cluster).map_err(Error::FailedPrecondition)?;
         check_stored_facts(&submission.plan)?;
         submission.check_data_limits(view)?;
 
+        // `swarmctl run` sends the payloads of only some services, so its revision keeps the list of the newest one.
         let payloads = if is_for_run {
             RevisionPayloads::OfNewestOr(payload_ids)
         } else {
             RevisionPayloads::Sent(payload_ids)
         };
         submission.prepare_revision(view, &stack, &cluster.running, payloads, random)?;
-        submission.revision.commit = commit;
+        submission.revision.commit = git_commit;
 
         submission.check_revision_limits()?;
         check_stack_count(view, &stack)?;

@@ -36,7 +36,9 @@ pub struct ServiceRefusal {
 }
 
 impl Submission {
-    /// Tries every write of the rollout on a copy of the view from which it was planned, and returns the first refusal.
+    /// Tries every write of the rollout on a copy of `view`, so that a mistake in one service is found before any
+    /// other is changed. Returns the first refusal: the author lacks a right, a spec is invalid or conflicts with
+    /// another, or a service has its data on different nodes.
     ///
     /// `needs_objects` says whether the networks and TLS secrets of the specs must exist already. It is false for the
     /// check that a client requests before it creates these objects.
@@ -58,9 +60,11 @@ impl Submission {
             };
 
             rights.check(&self.plan.planner, step).map_err(refusal)?;
+            // HTTP routes that the service takes over would count as a conflict while their present holders have them.
             release_routes(&mut copy, step, &self.plan.planner, &rights, Timestamp::default())
                 .map_err(refusal)?;
 
+            // A step that only starts tasks has no write to try.
             let Some(write) = self.validated_write(view, step).map_err(refusal)? else { continue };
             if needs_objects && let ServiceWrite::Put(valid) = &write {
                 check_networks(view, valid.spec()).map_err(refusal)?;

@@ -78,8 +78,12 @@ pub struct Submission {
 }
 
 impl Submission {
-    /// Begins a submission without specs. Fails if the ticket is invalid or older than that of the last deployment, or
-    /// if the author may not end the rollout in progress.
+    /// Begins a submission, which is a revision that is not stored yet, without specs or a plan. It remembers parts
+    /// of the stack's present state, so that [`Self::commit`] can detect changes in between.
+    ///
+    /// The `ticket` is the ID and the starting time that the client got when it began this deployment. Fails if the
+    /// ticket is missing or invalid, if a deployment that began later is stored already, or if the author may not end
+    /// the rollout in progress.
     fn new(
         view: &View,
         stack: &Stack,
@@ -139,25 +143,23 @@ impl Submission {
         }
     }
 
-    /// Stores the revision, unless it is stored already or changes nothing. The ticket and the places are stored even
-    /// if no service changes, so that a deployment which began earlier is still refused.
+    /// Stores the deployment: the records of the project's mounts, restrictions and data, and a new revision, which
+    /// the leader then rolls out. A deployment that only repeats the newest revision adds none. Its ticket, which
+    /// says when it began, is still stored, so that a slower deployment which began earlier is refused.
+    ///
+    /// Does nothing if the client has sent the same request before, and that one is stored. Fails if the store has
+    /// changed since the plan in a way that outdates it, or if the managers are not upgraded far enough.
     pub fn commit(self, tx: &mut Transaction) -> Result<(), Error> {
         let mut stack = stored_or_empty(tx, &self.name);
         if self.is_repeated || is_stored(&stack, &self.ticket) {
             return Ok(());
         }
 
-        // Only storing needs upgraded managers. Planning must work without them, because `restart` asks for a plan too.
+        // The plan of a project does not check that the managers are upgraded: `restart` asks for a plan that it never
+        // stores, and must work during an upgrade. So that check is made here.
         data_record::check_upgraded(tx, &self.name, self.plan.planner.specs().iter())?;
 
-        // Another deployment may have been stored since this one was prepared.
-        check_not_overtaken(tx, &stack, &self.ticket)?;
-        if stack.ticket != self.previous_ticket {
-            rights::check_takeover(tx, &self.author(), &stack)?;
-            if let Some(places) = &self.places {
-                rights::check_places(tx, &self.author(), &self.name, places)?;
-            }
-        }
+        self.check_against_other_deployments(tx, &stack)?;
 
         self.overrule_commands(tx)?;
         self.store_places(tx)?;
@@ -173,6 +175,7 @@ impl Submission {
         let steps = self.plan.steps(&observe::running(tx, &self.name));
         changed_places::store(tx, &self.plan.planner, &steps, &self.author())?;
 
+        // `is_preparing` means that work such as emptying a volume is due, which only the rollout of a revision does.
         let changes_services = steps.iter().any(is_change);
         let needs_revision = changes_services
             || self.plan.chores.is_preparing
@@ -181,6 +184,21 @@ impl Submission {
             self.add_revisions(tx, &mut stack, steps)?;
         }
         Ok(tx.put_state(&stack.name, &stack)?)
+    }
+
+    /// Fails if a deployment that began later is stored already. If any deployment was stored since this one was
+    /// prepared, checks the author's rights again, because they depend on the rollout in progress and the stored places.
+    fn check_against_other_deployments(&self, view: &View, stack: &Stack) -> Result<(), Error> {
+        check_not_overtaken(view, stack, &self.ticket)?;
+
+        let was_deployed_meanwhile = stack.ticket != self.previous_ticket;
+        if was_deployed_meanwhile {
+            rights::check_takeover(view, &self.author(), stack)?;
+            if let Some(places) = &self.places {
+                rights::check_places(view, &self.author(), &self.name, places)?;
+            }
+        }
+        Ok(())
     }
 
     /// Keeps unfinished commands from undoing this revision. Cancelling the stop of a service needs the right to change it,
@@ -229,8 +247,12 @@ impl Submission {
         Ok(())
     }
 
-    /// Stores part 0 of each new content, and makes this revision the newest of `stack`, with these steps. If the
-    /// running services have got a revision of their own (`adopted`), that revision is added first.
+    /// Makes this revision the newest of `stack`, and `steps` its rollout. If the running services were deployed
+    /// without a revision, as by `docker stack deploy`, one with their specs (`adopted`) is added first, as a target
+    /// for rollbacks. The caller stores `stack`.
+    ///
+    /// The specs of a revision are stored in parts. This writes the first part, and fails if one of the others, which
+    /// were uploaded before, has been deleted since.
     fn add_revisions(
         mut self,
         tx: &mut Transaction,
@@ -255,6 +277,8 @@ impl Submission {
             check_parts_exist(tx, &self.name, &revision)?;
             revisions::push(stack, revision);
         }
+
+        // A step that leaves its service alone inherits the version that a rollout last wrote, to detect changes by hand.
         last_written::carry_over(&stack.steps, &mut steps);
         stack.steps = steps;
         let has_chores = self.plan.chores != RolloutChores::default();

@@ -83,8 +83,12 @@ impl Submission {
         Self::of_specs(view, request, None, author, client, now, random)
     }
 
-    /// Checks the deployment of a project, and prepares its revision. `prepared` says where the mounts of the project
-    /// are placed, and must come from the same `view`.
+    /// Checks the deployment of a Compose project, and prepares its revision. `prepared` is the leader's plan of
+    /// where each mounted source goes, such as `./data` into a volume, and must come from the same `view`.
+    ///
+    /// For a request that is stored already, returns a submission that has only warnings and stores nothing. Fails if
+    /// a deployment that began later is stored, if `prepared` is a refusal or no longer matches the client's specs,
+    /// or if the author may not make the change.
     pub fn project_deployment(
         view: &View,
         mut request: DeployStackRequest,
@@ -113,18 +117,22 @@ impl Submission {
         if let Some(refusal) = &prepared.preparation.refusal {
             return Err(refused_plan(refusal));
         }
+        // The client has built its specs from an earlier plan. They must have the same nodes and mounts as this one.
         adopt_places(&mut request.services, &prepared.preparation.services)?;
 
-        let mut places = None;
+        let mut changed_record = None;
         if prepared.record != stored_places(view, &request.name) {
             rights::check_places(view, &author, &request.name, &prepared.record)?;
-            places = Some(prepared.record.clone());
+            changed_record = Some(prepared.record.clone());
         }
+
+        // The nodes have reported which of them have a copy of each volume that a service begins to mount.
         let answers = prepared.preparation.answers.as_ref();
         let found_copies = answers.map(|answers| answers.volume_copies.clone()).unwrap_or_default();
         set_path_facts(&mut request, prepared);
 
-        let submission = Self::of_specs(view, request, places, author, client, now, random)?;
+        let submission =
+            Self::of_specs(view, request, changed_record, author, client, now, random)?;
         Ok(Self { found_copies, ..submission })
     }
 }

@@ -18,7 +18,11 @@ use crate::{
 const PREVIOUS_REVISION: u64 = 0;
 
 impl Submission {
-    /// Prepares a revision that restores the specs of an earlier one, and removes newer services.
+    /// Prepares a revision that restores the specs of an earlier one, and removes the services that were added since.
+    /// For a request that is stored already, returns a submission that stores nothing.
+    ///
+    /// Fails if there is no such revision, or if the rollback has a "harm" that the request does not accept: a
+    /// dangerous consequence, such as a service that loses its data.
     pub fn rollback(
         view: &View,
         request: RollbackStackRequest,
@@ -34,7 +38,8 @@ impl Submission {
         }
 
         let target = requested_target(&stack, request.revision)?;
-        let restoration = revisions::restoration(view, &stack, target, |_name| true)?;
+        let every_service = |_name: &str| true;
+        let restoration = revisions::restoration(view, &stack, target, every_service)?;
         let specs = restoration.services.iter().filter_map(|service| service.spec.as_ref());
         data_record::check_upgraded(view, &stack.name, specs)?;
 
@@ -50,7 +55,8 @@ impl Submission {
 
         submission.plan.check_harms(request.accepted).map_err(Error::FailedPrecondition)?;
 
-        // A rollback only returns to volumes, so it makes the project the owner of none.
+        // `own_volumes` lists the volumes that the project has created. A rollback only mounts volumes that were used
+        // before, so the stored list replaces the planned one.
         submission.plan.data.record.own_volumes = cluster.data.record.own_volumes;
         submission.check_data_limits(view)?;
 
