@@ -46,26 +46,21 @@ impl StoredProject {
             && self.data.per_node_uses.iter().any(|one| one.service == service)
     }
 
-    /// Returns what the store lacks of the notes and volumes that the nodes have `listed`.
+    /// Returns the folders and volumes of this project that exist on the nodes and that the managers do not know, as after a
+    /// restore from an old backup. Each of the two lists has at most `FOUND_MAX` entries.
+    ///
+    /// `listed` has the answers of the nodes: their volumes, and their *notes*. A note says which folder or volume (a
+    /// *place*) a service has mounted at a path of its container.
     pub fn unrecorded_data(
         &self,
         listed: &[LocalVolume],
         node_name: impl Fn(&str) -> String,
     ) -> FoundData {
         let copies = Vec::from_iter(listed.iter().filter(|copy| is_current_copy(copy)));
-        let existing = BTreeSet::from_iter(copies.iter().map(|copy| copy.name.as_str()));
+        let notes = collect_notes(listed, &copies, &node_name);
 
-        let mut notes = Vec::new();
-        for answer in listed {
-            for mut note in answer.used_places.iter().cloned() {
-                note.node_id.clone_from(&answer.node_id);
-                note.node_name = node_name(&answer.node_id);
-                note.is_missing |= !note.is_path() && !existing.contains(note.location.as_str());
-                notes.push(note);
-            }
-        }
-
-        // Data that was deleted still hides the older places of its path, which were left on purpose.
+        // Choose the newest place of each container path before dropping the deleted ones. Otherwise an older place, which
+        // the service has left on purpose, would take the role of a deleted one.
         let mut places = self.last_places(&notes);
         places.retain(|place| !place.is_missing);
 
@@ -81,6 +76,7 @@ impl StoredProject {
             }
         }
 
+        // The choice of volumes above needed all current places. The result has only those that the managers lack.
         places.retain(|place| self.may_be_lost(place) && !self.knows_location(&place.location));
         places.truncate(FOUND_MAX);
         FoundData { places, volumes, ..Default::default() }
@@ -147,6 +143,27 @@ impl StoredProject {
             || uses.any(|one| one.location == location)
             || moved.any(|path| path.provides(location))
     }
+}
+
+/// Returns the notes in the `listed` answers, each with its node. A note about a volume that is not among the existing
+/// `copies` is marked as missing.
+fn collect_notes(
+    listed: &[LocalVolume],
+    copies: &[&LocalVolume],
+    node_name: &impl Fn(&str) -> String,
+) -> Vec<UsedPlace> {
+    let existing = BTreeSet::from_iter(copies.iter().map(|copy| copy.name.as_str()));
+
+    let mut notes = Vec::new();
+    for answer in listed {
+        for mut note in answer.used_places.iter().cloned() {
+            note.node_id.clone_from(&answer.node_id);
+            note.node_name = node_name(&answer.node_id);
+            note.is_missing |= !note.is_path() && !existing.contains(note.location.as_str());
+            notes.push(note);
+        }
+    }
+    notes
 }
 
 /// Whether an entry of a listing is a volume with data on its node, which no move has superseded.

@@ -133,6 +133,32 @@ impl LeaderCluster {
         let found = self.volume_calls().find(&copy.node_id, slice::from_ref(&copy.name)).await;
         found.is_ok_and(|copies| copies.iter().all(|found| found.executor != copy.executor))
     }
+
+    /// Asks a node to delete its copy of a volume. Succeeds also if the copy is gone already. Fails with `Refused` if the
+    /// node does not answer in time, with an interruption if the call breaks off, and otherwise with `Busy`.
+    async fn delete_on_node(&self, copy: &VolumeCopy) -> Result<(), Fault> {
+        let request = RemoveLocalVolumeRequest {
+            node_id: copy.node_id.clone(),
+            name: copy.name.clone(),
+            executor: copy.executor.clone(),
+            ..Default::default()
+        };
+        let Ok(answer) = timeout(DELETION_TIMEOUT, self.volume_calls().remove(request)).await
+        else {
+            return Err(Fault::Refused("its node has not answered: check its disk".to_owned()));
+        };
+
+        match answer {
+            Ok(Ok(_warning)) => Ok(()),
+            // The call itself has failed, so the outcome on the node is unknown.
+            Ok(Err(NodeCallError::Broker(error))) => Err(Interruption(error.to_string()).into()),
+            // The node reports an error also for a copy that an earlier leader has deleted.
+            Ok(Err(_)) if self.is_deleted(copy).await => Ok(()),
+            // The caller retries `Busy` for a while, because a task that is ending may still use the volume.
+            Ok(Err(error)) => Err(Fault::Busy(error.to_string())),
+            Err(error) => Err(Fault::Busy(error.to_string())),
+        }
+    }
 }
 
 impl TaskAccess for LeaderCluster {
@@ -209,32 +235,13 @@ impl Cluster for LeaderCluster {
         let volume = copy.name.clone();
         let allowed = self.write(move |tx, command| rights::check_deletion(tx, command, &volume));
         match allowed.await {
-            // A deployer loses its right to a volume with the deletion, which an earlier leader may have done.
+            // An author with the role `deployer` has a right to a volume only while that exists. If an earlier leader
+            // has deleted the volume, the check therefore fails although the step is done.
             Err(Fault::Refused(_)) if self.is_deleted(copy).await => return Ok(()),
             allowed => allowed?,
         }
 
-        let request = RemoveLocalVolumeRequest {
-            node_id: copy.node_id.clone(),
-            name: copy.name.clone(),
-            executor: copy.executor.clone(),
-            ..Default::default()
-        };
-        let Ok(answer) = timeout(DELETION_TIMEOUT, self.volume_calls().remove(request)).await
-        else {
-            return Err(Fault::Refused("its node has not answered: check its disk".to_owned()));
-        };
-
-        match answer {
-            Ok(Ok(_warning)) => Ok(()),
-            // The call itself has failed, so the outcome on the node is unknown.
-            Ok(Err(NodeCallError::Broker(error))) => Err(Interruption(error.to_string()).into()),
-            // The node reports an error also for a copy that an earlier leader has deleted.
-            Ok(Err(_)) if self.is_deleted(copy).await => Ok(()),
-            // The caller retries `Busy` for a while, because a task that is ending may still use the volume.
-            Ok(Err(error)) => Err(Fault::Busy(error.to_string())),
-            Err(error) => Err(Fault::Busy(error.to_string())),
-        }
+        self.delete_on_node(copy).await
     }
 
     async fn observe(&self, service_id: &str) -> Result<ServiceSnapshot, Fault> {

@@ -59,8 +59,12 @@ fn apply_settings(record: &mut ProjectData, facts: &DataFacts, before: &ProjectD
     }
 }
 
-/// Returns the record of a project's data after some services get the `wanted` specs, and findings about the data that
-/// they leave behind. The `staying` services remain deployed, so no new service counts as one of them under another name.
+/// Plans what happens to the data of a project when some services get the `wanted` specs. Returns the new record, which
+/// says in which volume or folder each service keeps its data, and findings for the user, such as "`db` no longer mounts
+/// its volume".
+///
+/// `facts` describe the deployment, and `running` has the deployed services. `staying` names those that remain deployed,
+/// so that a new service is not mistaken for one of them under a new name.
 pub fn plan_data(
     wanted: &[&ServiceSpec],
     staying: &[String],
@@ -68,12 +72,14 @@ pub fn plan_data(
     running: &Running,
     cluster: &DataSnapshot,
 ) -> DataPlan {
+    // Establish where the data is now: correct the stored record by the deployed specs, moved folders and found volumes.
     let mut before = with_deployed(running, cluster);
     moves::record_moves(&mut before, &facts.moved_folders);
 
     let found = found::FoundUses::of(wanted, facts, &before, running);
     found.record_image_volumes(&mut before);
 
+    // Compare that with the new mounts, to find the data that no service would use any more.
     let mounts_of = |spec| ServiceMounts::planned(spec, facts, &before, running, cluster);
     let services = Vec::from_iter(wanted.iter().copied().map(mounts_of));
 
@@ -81,28 +87,33 @@ pub fn plan_data(
     left_behind.retain(|data| !data.hides_nothing(facts));
     left_behind.extend(left::replaced(&before, &services, &facts.replaced_paths));
 
-    let mut plan =
-        DataPlan { record: next_record(&before, &services, &left_behind), ..Default::default() };
-    apply_settings(&mut plan.record, facts, &before);
-    claim_new_volumes(&mut plan.record, &facts.external_volumes, cluster);
-    record_external_volumes(&mut plan.record, wanted, facts, running);
+    let mut record = next_record(&before, &services, &left_behind);
+    apply_settings(&mut record, facts, &before);
+    claim_new_volumes(&mut record, &facts.external_volumes, cluster);
+    record_external_volumes(&mut record, wanted, facts, running);
+    found.record_completeness(&mut record, &before);
 
     // Drop the recorded move of a folder once a service writes to its earlier path, because another folder is there now.
-    plan.record
+    record
         .moved_folders
         .retain(|earlier, _| !services.iter().any(|service| service.writes_below(earlier)));
 
-    plan.findings.extend(left_behind.iter().map(|data| data.judged(facts, cluster)));
-    found.judge(&mut plan, &services, &before);
+    let findings = left_behind.iter().map(|data| data.judged(facts, cluster)).collect();
+    let mut plan = DataPlan { record, findings };
+    found.report_risks(&mut plan, &services, &before);
     origin::check(&mut plan, facts, cluster);
+    report_protection(&mut plan, facts, &before, &cluster.project);
+    plan
+}
+
+/// Warns if `--disposable` has no effect because the project is protected, and if the plan lifts that protection.
+fn report_protection(plan: &mut DataPlan, facts: &DataFacts, before: &ProjectData, project: &str) {
     if facts.is_disposable && plan.record.is_protected {
         plan.findings.push(protected_preview());
     }
-
     if before.is_protected && !plan.record.is_protected {
-        plan.findings.push(lifted_protection(&cluster.project));
+        plan.findings.push(lifted_protection(project));
     }
-    plan
 }
 
 fn lifted_protection(project: &str) -> Finding {

@@ -30,19 +30,23 @@ pub(super) fn check(plan: &mut DataPlan, facts: &DataFacts, cluster: &DataSnapsh
     name_unclaimed_volumes(plan, cluster);
 }
 
-/// Adds a finding that stops the deployment if it may replace an unrelated project of the same name.
+/// Adds a finding that stops the deployment if it may replace an unrelated project of the same name, as when `~/a/app` and
+/// `~/b/app` both become the project `app`. `origin` is the folder and the Git repository of this deployment.
+///
+/// Adds nothing if the user has named the project with `-p` or a variable, or if no earlier origin is recorded.
 fn check_namesake(
     plan: &mut DataPlan,
     facts: &DataFacts,
     origin: &ProjectOrigin,
     cluster: &DataSnapshot,
 ) {
-    // Only a name from the caller confirms the project. Two copies of a template share the `name:` in their files.
+    // With `-p`, the user says which project is meant. A `name:` in the files does not: two copies of a template share it.
     if facts.is_named_by_caller {
         return;
     }
     let Some(last) = &cluster.record.origin else { return };
 
+    // The Git remotes decide if both deployments have one. Otherwise the client has compared the two folders.
     let are_remotes_known = !last.remote_hash.is_empty() && !origin.remote_hash.is_empty();
     let is_other_repository = are_remotes_known && last.remote_hash != origin.remote_hash;
     let is_other_folder_of_same_name =
@@ -69,8 +73,10 @@ fn check_namesake(
     plan.findings.push(finding.as_harm());
 }
 
-/// Reports what a new project risks if its folder was deployed under another name: both projects may write to the same
-/// files, and the new one starts without the volumes of the earlier one.
+/// Reports what a new project risks if its folder was deployed before as the project `earlier`, as after renaming the folder
+/// `shop` to `store`. Both projects may write to the same files, and the new one starts without the volumes of the earlier one.
+///
+/// Missing volumes are not reported if the earlier project still runs from the same path, or if either is a disposable preview.
 fn check_predecessor(
     plan: &mut DataPlan,
     facts: &DataFacts,
@@ -86,24 +92,17 @@ fn check_predecessor(
         && writes_to_own_folder(&earlier.record)
         && writes_to_own_folder(&plan.record);
     if is_named_after_new_folder && are_both_writing {
-        let message =
-            format!("this folder was the project {name}, which still writes to its files");
-        let remedy = format!(
-            "add `name: {name}` to the compose file, or first run {}",
-            remedy::project_down(name)
-        );
-        let finding = FindingCode::SecondWriter.about(&cluster.project, message);
-        plan.findings.push(finding.with_remedy(remedy).as_harm());
+        plan.findings.push(second_writer(&cluster.project, name));
     }
 
     // One folder can have several projects at once, such as staging and production.
-    let is_sibling = !has_moved && earlier.is_deployed;
-    if is_sibling || is_either_disposable(facts, earlier) {
+    let runs_from_same_path = !has_moved && earlier.is_deployed;
+    if runs_from_same_path || is_either_disposable(facts, earlier) {
         return;
     }
 
     for new in &plan.record.uses {
-        let Some(old) = counterpart(new, earlier, cluster) else { continue };
+        let Some(old) = earlier_volume_for(new, earlier, cluster) else { continue };
 
         let statement = format!(
             "{} starts empty, and the project {name} of this folder has its data in volume {}",
@@ -112,6 +111,17 @@ fn check_predecessor(
         let may_be_renamed = is_named_after_new_folder || may_replace(facts, earlier);
         plan.findings.push(empty_start(new, statement, name, may_be_renamed, facts));
     }
+}
+
+/// Returns the finding that stops a new `project` while the `earlier` one still writes to the files of the same folder.
+fn second_writer(project: &str, earlier: &str) -> Finding {
+    let message = format!("this folder was the project {earlier}, which still writes to its files");
+    let remedy = format!(
+        "add `name: {earlier}` to the compose file, or first run {}",
+        remedy::project_down(earlier)
+    );
+
+    FindingCode::SecondWriter.about(project, message).with_remedy(remedy).as_harm()
 }
 
 /// Whether a new project may be a removed one under another name. A name from `-p` is meant for another project.
@@ -150,7 +160,10 @@ fn is_either_disposable(facts: &DataFacts, earlier: &EarlierProject) -> bool {
     facts.is_disposable || !earlier.record.disposable_by.is_empty()
 }
 
-/// Reports each path at which a new project lacks the data of a removed project from another clone of its repository.
+/// Reports each container path that would lack the data which the `earlier` project had there. That is a removed project
+/// from another clone of the same Git repository, such as `shop` when the user now deploys the clone `shop-2`.
+///
+/// Reports nothing if either project is a disposable preview.
 fn check_other_clone(
     plan: &mut DataPlan,
     facts: &DataFacts,
@@ -163,16 +176,19 @@ fn check_other_clone(
 
     let name = &earlier.name;
     for new in &plan.record.uses {
-        // One repository can hold unrelated projects, so the service must have the same key too.
-        let key = new.service.strip_prefix(&cluster.project);
-        let is_same_path =
-            |old: &&DataUse| old.target == new.target && old.service.strip_prefix(name) == key;
+        // One repository can hold unrelated projects, so the services must match too. Their names begin with that of the
+        // project: `shop_db` matches `shop-2_db`.
+        let service_suffix = new.service.strip_prefix(&cluster.project);
+        let is_same_path = |old: &&DataUse| {
+            old.target == new.target && old.service.strip_prefix(name) == service_suffix
+        };
         let Some(old) = earlier.record.uses.iter().find(is_same_path) else { continue };
 
         let has_same_data =
             old.location == new.location && !facts.replaced_paths.contains(&new.location);
-        let has_own_data = cluster.bound_volumes.contains_key(&new.location);
-        if has_same_data || has_own_data || !has_data(old, cluster) {
+        let has_existing_volume = cluster.bound_volumes.contains_key(&new.location);
+        let is_old_data_gone = !has_data(old, cluster);
+        if has_same_data || has_existing_volume || is_old_data_gone {
             continue;
         }
 
@@ -186,7 +202,7 @@ fn check_other_clone(
 }
 
 /// Returns the volume that an earlier project has for a path, if the new project starts without data there.
-fn counterpart<'e>(
+fn earlier_volume_for<'e>(
     new: &DataUse,
     earlier: &'e EarlierProject,
     cluster: &DataSnapshot,

@@ -13,8 +13,11 @@ use protocol::{
 
 use crate::{DeployedProject, deployed::spec_of};
 
-/// For `create`, which starts nothing: marks each spec in the request as stopped, but moves the services that must stay as
-/// they are to the unselected ones. Leaves any other request unchanged.
+/// Adapts a request for `swarmctl create`, which deploys services without starting them. Each service is marked as stopped,
+/// unless the command must leave it alone, for example because it is running. Such a service moves to
+/// `request.unselected_services`, which are not deployed, and `preparation` tells the user so.
+///
+/// Does nothing for other commands. Fails if one of the cluster's managers is a Docker engine.
 pub(super) fn mark_stopped_or_keep(
     request: &mut PrepareRequest,
     project: &DeployedProject,
@@ -39,7 +42,7 @@ pub(super) fn mark_stopped_or_keep(
         }
 
         spec.stop();
-        // A stopped dependency would never meet a condition.
+        // The dependencies are not started either, so the rollout must not wait for a condition such as "healthy".
         for condition in service.depends_on.values_mut() {
             *condition = DependencyCondition::Unconditional.into();
         }

@@ -45,22 +45,52 @@ pub fn prepare(request: PrepareRequest, project: &DeployedProject) -> PreparedDe
     PreparedDeployment { preparation, ..Default::default() }
 }
 
-/// Turns the specs of a request into those to deploy, and puts them into `prepared` with the uploads and the findings.
-/// After a refusal, `prepared` has the findings up to that point.
+/// Turns the specs of a request, which mirror the compose files, into the specs to deploy. Puts them into `prepared`, with
+/// the files that the client must upload and the findings for the user.
+///
+/// Fails if the project cannot be deployed like this. `prepared` then has the findings up to that point.
 fn fill_preparation(
     mut request: PrepareRequest,
     project: &DeployedProject,
     prepared: &mut PreparedDeployment,
 ) -> Result<(), PreparationRefusal> {
-    let has_docker_manager = project.has_docker_manager();
     let tasks = request.tasks.take().unwrap_or_else(|| observe(project));
 
     create::mark_stopped_or_keep(&mut request, project, &tasks, &mut prepared.preparation)?;
     places::plan(&mut request, project, &tasks, prepared)?;
     let preparation = &mut prepared.preparation;
 
-    // Whether a service has data, and so must stop before its successor starts, depends on its final mounts.
-    for spec in specs_mut(&mut request.services) {
+    // This needs the final mounts, because they tell which services have data.
+    prevent_concurrent_writers(&mut request.services, project, preparation);
+
+    // A Docker manager does not store the field `compose`. If it were sent, each deployment would find it missing in the
+    // stored spec, and take the service for changed.
+    if project.has_docker_manager() {
+        for spec in specs_mut(&mut request.services) {
+            spec.compose = None;
+        }
+    }
+
+    // Tell the client what each external network is called in the Docker engines that have it.
+    for (name, found) in request.answers.iter().flat_map(|answers| &answers.engine_networks) {
+        preparation.engine_networks.insert(name.clone(), found.name_in_engine.clone());
+    }
+
+    preparation.services = request.services;
+    preparation.answers = request.answers;
+    preparation.tasks = Some(tasks);
+    Ok(())
+}
+
+/// Changes the specs of services with data so that an old task stops before its successor starts, and reports the changes.
+fn prevent_concurrent_writers(
+    services: &mut [StackService],
+    project: &DeployedProject,
+    preparation: &mut Preparation,
+) {
+    let has_docker_manager = project.has_docker_manager();
+
+    for spec in specs_mut(services) {
         let deployed = project.service(spec.name()).map(spec_of);
         // A service that becomes a singleton here needs no decision about its update order afterwards.
         if spec.is_of_project() && !has_docker_manager {
@@ -72,22 +102,6 @@ fn fill_preparation(
             project.is_required_by_default,
         ));
     }
-
-    // Docker would drop this field, so that every deployment would seem to change the service.
-    if has_docker_manager {
-        for spec in specs_mut(&mut request.services) {
-            spec.compose = None;
-        }
-    }
-
-    for (name, found) in request.answers.iter().flat_map(|answers| &answers.engine_networks) {
-        preparation.engine_networks.insert(name.clone(), found.name_in_engine.clone());
-    }
-
-    preparation.services = request.services;
-    preparation.answers = request.answers;
-    preparation.tasks = Some(tasks);
-    Ok(())
 }
 
 fn observe(project: &DeployedProject) -> ObservedTasks {

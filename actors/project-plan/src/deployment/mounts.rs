@@ -17,8 +17,12 @@ use crate::{
     mounts::{self, ClusterSnapshot, DeployedMounts, ProjectFolder},
 };
 
-/// Rewrites the mounts and the constraints in a request, and adds the uploads to its preparation. Returns the `record` with
-/// the new places and homes.
+/// Replaces each bind mount in a request, such as `./data:/data`, by a path of a node, a volume or a secret, and constrains
+/// the services that must run on one node. Adds the files to upload and the findings to `preparation`. `checkout` describes
+/// the project folder on the client's machine.
+///
+/// `record` says where earlier deployments have put each source and each service. Returns it with this deployment's
+/// decisions added. Fails if the request is incomplete, or if a mount or the node of a service cannot work.
 pub(super) fn replace_bind_mounts(
     request: &mut PrepareRequest,
     checkout: &ProjectCheckout,
@@ -33,9 +37,11 @@ pub(super) fn replace_bind_mounts(
 
     let answers = request.answers.clone().unwrap_or_default();
     let nodes = oldest_first(&project.nodes);
+    // The ID is empty if the client's machine is no node of the cluster.
+    let local_node = Some(checkout.node_id.as_str()).filter(|node_id| !node_id.is_empty());
     let cluster = ClusterSnapshot {
         nodes: &nodes,
-        local_node: Some(checkout.node_id.as_str()).filter(|node_id| !node_id.is_empty()),
+        local_node,
         record,
         resets_places: request.resets_places,
         deployed: deployed_mounts(project, tasks),

@@ -20,8 +20,11 @@ use crate::{
 
 const NANOS_PER_MILLI: u128 = 1_000_000;
 
-/// Decides where the data of each bind mount lies, and rewrites the mounts and the constraints in a request to match. Adds
-/// the new record, the uploads and the changed paths to `prepared`. Refuses if a service could start on the wrong data.
+/// Decides the *place* of each bind mount, which is the path of a node or the volume that has the data of a source such as
+/// `./data`. Rewrites the mounts and the constraints in a request to match. Adds to `prepared` the record of these decisions
+/// for later deployments, the files to upload, and the paths that have moved or lost their data.
+///
+/// Fails if a mount cannot work, or if a service could start on empty or outdated data.
 pub(super) fn plan(
     request: &mut PrepareRequest,
     project: &DeployedProject,
@@ -32,9 +35,11 @@ pub(super) fn plan(
     let preparation = &mut prepared.preparation;
     let stored = &project.places;
 
+    // If the user has moved the project folder, the recorded paths move with it.
     let mut after_moves = stored.clone();
-    let mut changes = PathChanges::follow_project_folder(&mut after_moves, &checkout);
+    let mut changes = PathChanges::detect_and_follow(&mut after_moves, &checkout);
 
+    // With `--reset-mounts`, the user asks to forget all earlier decisions.
     let base_record =
         if request.resets_places { ProjectRecord::default() } else { after_moves.clone() };
     let mut record =
@@ -44,10 +49,13 @@ pub(super) fn plan(
     check_paths(request, &checkout, &mut record, &mut changes)
         .map_err(|reason| PreparationRefusal { reason, ..Default::default() })?;
 
+    // A node starts no task on a folder whose data has vanished, unless the spec permits that. Add the permission, and
+    // keep the paths, so that the later plan of the data reports the loss to the user.
     let began_millis = began_unix_millis(request);
     let replaced_paths =
         changes.permit_fresh_starts(specs_mut(&mut request.services).collect(), began_millis);
 
+    // Complete the record, and let each mount refer to its place by ID.
     record_folder(&mut record, &checkout);
     record_former_homes(&mut record, stored);
     assign_ids(&mut record, [&after_moves, stored], &project.id_prefix);

@@ -52,7 +52,7 @@ impl NodeQuestions {
 
         // If the project folder has moved, both the earlier and the present paths matter.
         let mut followed = record.clone();
-        PathChanges::follow_project_folder(&mut followed, checkout);
+        PathChanges::detect_and_follow(&mut followed, checkout);
         questions.add_folders(&followed);
         questions.add_folders(record);
         questions

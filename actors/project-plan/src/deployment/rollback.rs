@@ -12,8 +12,12 @@ use rollout::plan::force_new_tasks;
 
 use super::{specs, specs_mut};
 
-/// Asks each of the `restored` services that mounts a changed folder to restore it, and gives that service new tasks.
-/// `deployed` are all services of the cluster.
+/// Makes a rollback restore the files of *sent folders*: project folders that were uploaded as an image, from which a
+/// starting task fills a volume. `restored` has the specs to which the rollback returns, and `deployed` all services of the
+/// cluster.
+///
+/// If a later deployment has sent other files for a volume, each restored service that mounts it gets a request to fill
+/// it again, and new tasks to do so. Other specs stay unchanged.
 pub fn restore_sent_folders(restored: &mut [StackService], deployed: &[&Service]) {
     let change_numbers = changed_volumes(restored, deployed);
     if change_numbers.is_empty() {
@@ -28,7 +32,8 @@ pub fn restore_sent_folders(restored: &mut [StackService], deployed: &[&Service]
         // A fill names a volume and the image from which that volume gets the files of a sent folder.
         let keeps_images = fills(spec).eq(fills(&running.spec));
 
-        // After a deployment of only some services, the others name an older image than their folder had.
+        // A deployment of only some services leaves the others with an older image for a shared volume. Such a service
+        // must not fill the volume, which would bring back files from before the restored revision.
         let is_outdated =
             |fill: &VolumeFill<'_>| keeps_images && mixed_volumes.contains(fill.volume);
         let current_fills = fills(spec).filter(|fill| !is_outdated(fill));
@@ -37,7 +42,8 @@ pub fn restore_sent_folders(restored: &mut [StackService], deployed: &[&Service]
             continue;
         };
 
-        // This rollback may have written the service already, before the leader changed.
+        // The number identifies the request. If the running spec has it, an earlier leader has begun this same rollback,
+        // and the tasks must not be replaced a second time.
         let is_requested = running.spec.facts().folder_restoration == Some(change_number);
         // A spec with other images gets new tasks anyway.
         if keeps_images && !is_requested {

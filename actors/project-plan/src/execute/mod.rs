@@ -114,8 +114,11 @@ async fn execute_stage<'s>(
     Ok(errors)
 }
 
-/// Executes one step of a command. If the step starts, stops or removes a service, tells `wait` which tasks must start or
-/// end before the next stage begins.
+/// Executes one step of a command: stops or starts a service, removes an object, or deletes a volume. It does not wait for
+/// tasks, but adds those that must start or end to `wait`, which the caller awaits after all steps of the stage.
+///
+/// The removal of an object that is still in use is retried until a deadline. Stopping or removing an object that no longer
+/// exists succeeds.
 async fn execute_step<'s>(
     step: &'s CommandStep,
     cluster: &impl Cluster,
@@ -141,7 +144,8 @@ async fn execute_step<'s>(
             remove_when_released(deadline, || cluster.remove(kind, step)).await?;
 
             if kind == RemovedKind::Service {
-                wait.expect_end(step, &[]);
+                let tasks_with_hooks = &[];
+                wait.expect_end(step, tasks_with_hooks);
             }
         }
         Action::DeleteVolume(copy) => {

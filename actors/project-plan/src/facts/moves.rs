@@ -41,15 +41,21 @@ pub fn record_move(
     }
 }
 
-/// Replaces the places at and within a path by its volume.
+/// Records that a path of a node, such as `./data`, was copied into a volume, so that later deployments mount the volume.
+/// `record.places` says where each source of a bind mount lies. Sources inside the path, such as `./data/db`, become parts of
+/// that volume.
+///
+/// A small read-only path gets no entry, because the next deployment can send it again as a secret.
 fn record_volume(
     record: &mut ProjectRecord,
     moved: &ProjectPath,
     new_id: &mut impl FnMut() -> String,
 ) {
-    // A folder that returns is still behind its link, which the user may then point elsewhere.
+    // If the path was reached through a symbolic link, remember that. Should the data move back to this path, a later
+    // deployment must still notice when the link points elsewhere.
     let former_link = record.places.get(&moved.key).map(|place| place.link_folder_identity.clone());
 
+    // Turn the recorded sources at and inside the path into parts of the volume.
     let part = |id| MountPlace { id, part_of: moved.key.clone(), ..Default::default() };
     for place in record.places.values_mut() {
         if place.node_id == moved.node_id && moved.provides(&place.path) {
@@ -57,15 +63,18 @@ fn record_volume(
         }
     }
 
-    // A reader must not get the outdated original either.
+    // Read-only sources inside the path may have no entry yet. Without one, they would still be mounted from the old path,
+    // which no longer gets the writes.
     for inner in &moved.inner_paths {
         let Ok(rest) = Path::new(inner).strip_prefix(&moved.path) else { continue };
         let key = Path::new(&moved.key).join(rest).display().to_string();
         record.places.entry(key).or_insert_with(|| part(new_id()));
     }
 
+    // The path itself is no part, but the whole volume. Written data keeps its ID, by which stored specs refer to it.
     let former_place = record.places.remove(&moved.key);
-    if moved.is_written || moved.disk_bytes > SENDABLE_BYTES_MAX {
+    let is_too_large_for_secret = moved.disk_bytes > SENDABLE_BYTES_MAX;
+    if moved.is_written || is_too_large_for_secret {
         let id = match former_place {
             Some(place) if moved.is_written => place.id,
             Some(_) | None => new_id(),

@@ -28,26 +28,29 @@ pub fn paths_on_node<'s>(
     record: &ProjectRecord,
     deployed_spec: impl Fn(&str) -> Option<&'s ServiceSpec>,
 ) -> Vec<ProjectPath> {
-    let at_home = record.homes.iter().filter(|(_, home)| *home == node_id);
-    let specs = at_home.filter_map(|(name, _)| deployed_spec(name));
+    // The home of a service is the node to which its bind mounts tie it.
+    let services_on_node = record.homes.iter().filter(|(_, home)| *home == node_id);
+    let specs = services_on_node.filter_map(|(name, _)| deployed_spec(name));
     let mounted = Vec::from_iter(specs.flat_map(|spec| mounted_paths(spec, record)));
 
-    let path_at = |key: &str, path: &str, is_written| ProjectPath {
+    // A key is the name of a path in the compose files, such as `./data`.
+    let path_at = |key: &str, path: &str| ProjectPath {
         project: project.to_owned(),
         node_id: node_id.to_owned(),
         key: key.to_owned(),
         path: path.to_owned(),
-        is_written,
         ..Default::default()
     };
 
+    // Written paths come first, because `add_path` merges a path into a listed one that contains it.
     let mut paths = Vec::new();
     for key in written_keys(node_id, record, &mounted) {
-        add_path(&mut paths, path_at(key, &record.places[key].path, true));
+        let written = ProjectPath { is_written: true, ..path_at(key, &record.places[key].path) };
+        add_path(&mut paths, written);
     }
     for MountedPath { key, mount } in &mounted {
         if mount.readonly && is_in_project_folder(key) {
-            add_path(&mut paths, path_at(key, &mount.source, false));
+            add_path(&mut paths, path_at(key, &mount.source));
         }
     }
     paths

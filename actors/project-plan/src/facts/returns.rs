@@ -10,13 +10,15 @@ use protocol::{
 };
 use rollout::plan::data::normalized;
 
-/// Makes later deployments and rollbacks mount the path in place of its volume. Places keep their IDs. The `users` are the
-/// names of the services that mount the volume.
+/// Records that the data of a volume was copied back to the path that it came from, such as `./data` on its first node. Later
+/// deployments and rollbacks then mount that path in place of the volume. `users` names the services that mount the volume,
+/// which are tied to that node from now on.
 pub fn record_return(record: &mut ProjectRecord, returned: &ProjectPath, users: &[String]) {
     if injected_bug!(ReturnedFolderStaysVolume) {
         return;
     }
 
+    // Point the source itself, and each source inside it such as `./data/db`, to the node. Specs refer to them by their IDs.
     for (key, place) in &mut record.places {
         if *key == returned.key || place.part_of == returned.key {
             let inner = Path::new(key).strip_prefix(&returned.key).unwrap_or(Path::new(""));
@@ -33,6 +35,7 @@ pub fn record_return(record: &mut ProjectRecord, returned: &ProjectPath, users: 
         record.homes.insert(name.clone(), returned.node_id.clone());
     }
 
+    // Record that the data is at the path now, so that no deployment warns that it leaves the volume behind.
     let volume = returned.name();
     let data = record.data.get_or_insert_default();
     for data_use in data.uses.iter_mut().filter(|data_use| data_use.location == volume) {
@@ -41,7 +44,8 @@ pub fn record_return(record: &mut ProjectRecord, returned: &ProjectPath, users: 
         data_use.set_kind(Kind::NodePath);
     }
 
-    // A spec from before the move has the right path already.
+    // Forget the move into the volume: a rollback to a spec from before that move may mount the path as it did then.
+    // `returned_keys` makes a rollback to a later spec replace the volume by the path.
     for moved in &mut data.relocations {
         moved.paths.retain(|path| path.key != returned.key);
     }

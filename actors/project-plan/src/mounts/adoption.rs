@@ -174,7 +174,7 @@ impl MountPlanner<'_> {
 
         let can_share = |(spec, own): &(&ServiceSpec, &Mount)| {
             self.can_run_on(spec, &place.node_id)
-                && !self.has_deployed_copy(spec, own, Some(&place.path))
+                && !self.has_deployed_copy_besides(spec, own, Some(&place.path))
         };
         (!needs_no_place && source.uses.iter().all(can_share)).then_some(place)
     }
@@ -238,8 +238,7 @@ impl MountPlanner<'_> {
         let written_key = key_of(written, self.project);
         let written_place = self.plan.record.places.get(&written_key);
 
-        let has_copy =
-            source.uses.iter().any(|(spec, own)| self.has_deployed_copy(spec, own, None));
+        let has_copy = source.uses.iter().any(|(spec, own)| self.has_deployed_copy(spec, own));
         let is_direct = written_place.is_some_and(|place| !place.is_volume());
         let is_checkout_on_node = self.cluster.local_node.is_some();
         let has_active_writer = self.sources.is_writable(mount);
@@ -287,8 +286,13 @@ impl MountPlanner<'_> {
             && !has_volumes_elsewhere
     }
 
-    /// Whether a service is deployed with a copy of a source: a secret, a volume, or another path than `shared_path`.
-    pub(super) fn has_deployed_copy(
+    /// Whether a service is deployed with its own copy of a source: a secret, a volume, or a path of a node.
+    pub(super) fn has_deployed_copy(&self, spec: &ServiceSpec, mount: &Mount) -> bool {
+        self.has_deployed_copy_besides(spec, mount, None)
+    }
+
+    /// Like `has_deployed_copy`, but a mount of `shared_path` does not count as a copy.
+    fn has_deployed_copy_besides(
         &self,
         spec: &ServiceSpec,
         mount: &Mount,

@@ -46,8 +46,11 @@ impl MountPlanner<'_> {
         networks.find(|network| network.is_missing_on(node_id)).map(|network| network.name)
     }
 
-    /// Returns the node for a service that joins an engine network. Its data decides first. Among the nodes that have its
-    /// networks, it prefers one that has all else that it needs, and then its present node.
+    /// Returns the ID of the node for a service that joins an *engine network*: one that the user has made with
+    /// `docker network create`, and that exists only on some nodes.
+    ///
+    /// If the service's volumes tie it to a node, that node is returned, and the caller checks its networks. Otherwise the
+    /// best node wins among those that have the networks or one of the volumes. Fails if there is none.
     pub(super) fn home_for_engine_networks(&self, spec: &ServiceSpec) -> Result<String, String> {
         if let Some(node_id) = self.node_of_volumes(spec) {
             return Ok(node_id.to_owned());
@@ -62,15 +65,19 @@ impl MountPlanner<'_> {
         // The lowest rank wins. `false` sorts before `true`, and each entry outweighs all later ones.
         let rank = |node: &&Node| {
             let id = Some(node.id.as_str());
+            let would_move_service = id != self.present_node(spec);
             let shortcomings = [
                 !self.has_volumes(spec, node),
                 !has_networks(node),
                 !self.meets_needs(spec, node),
                 !node.gets_tasks_now(),
-                id != self.present_node(spec),
+                would_move_service,
             ];
-            let is_remote = id != self.cluster.local_node;
-            (shortcomings, self.other_members_on(spec, node), is_remote)
+
+            // In a tie, spread the services of a group over the nodes, and then prefer the node with the project folder.
+            let group_members_there = self.other_members_on(spec, node);
+            let lacks_project_folder = id != self.cluster.local_node;
+            (shortcomings, group_members_there, lacks_project_folder)
         };
 
         match self.cluster.nodes.iter().filter(is_suited).min_by_key(rank) {

@@ -73,24 +73,34 @@ impl MountPlanner<'_> {
         }
     }
 
-    /// Returns the node that a service must run on; `None` if any will do.
+    /// Returns the ID of the node that a service must run on, its *home*, or `None` if any node will do. The first rule that
+    /// applies decides. Fails if the service needs one node and none fits, or if its recorded paths are on two nodes.
     pub(super) fn home(&self, spec: &ServiceSpec) -> Result<Option<String>, String> {
+        // Services that share one network stack run on one node.
         if let Some(group) = self.network_group(spec) {
             return self.home_of_group(group).map(Some);
         }
+        // The choice of an earlier deployment stands, because the data is there.
         if let Some(recorded) = self.recorded_home(spec)? {
             return Ok(Some(recorded));
         }
+        // The user has asked for tasks on several nodes.
         if is_spread(spec) {
             return Ok(None);
         }
+        // This project folder lacks files that the service reads, so it stays on the node that has them.
         if let Some(node_id) = self.node_of_kept_files(spec) {
             return Ok(Some(node_id));
         }
         if self.joins_engine_network(spec) {
             return self.home_for_engine_networks(spec).map(Some);
         }
+        self.choose_new_home(spec)
+    }
 
+    /// Chooses the node for a service that neither an earlier decision nor a network ties to one. Returns `None` if any node
+    /// will do. Fails if the service must stay on one node, and none fits.
+    fn choose_new_home(&self, spec: &ServiceSpec) -> Result<Option<String>, String> {
         let needs_node = self.has_new_data_on_node(spec)
             || self.follows_folder_volume(spec)
             || self.uses_loopback(spec)

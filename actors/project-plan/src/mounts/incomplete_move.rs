@@ -41,8 +41,12 @@ pub(super) enum IncompleteMove {
 }
 
 impl IncompleteMove {
-    /// Returns why a moved path may lack the newest data. `states` are what the node reports for both paths. Returns `None`
-    /// if the move is complete, or if the node has reported nothing to judge it by.
+    /// Returns why a path may lack the newest data after the user has moved its project folder, as from `/old/data` to
+    /// `/new/data`. `states` has the node's comparison of each path with the folder on which a task last started there.
+    /// `checkout` has what the client sees at both paths.
+    ///
+    /// Returns `None` if the node has not reported on the old path. Unless that path is still in use, also returns `None` if
+    /// the node has not reported on the new path, or if a task has already started there.
     pub(super) fn of(
         moved: MovedPath<'_>,
         states: &BTreeMap<String, FolderState>,
@@ -51,6 +55,8 @@ impl IncompleteMove {
         let MovedPath { earlier, present } = moved;
         let earlier_state = *states.get(earlier)?;
 
+        // After a real move, the old path is gone. If a task has used it and it has files, there are two sets of data,
+        // unless a symbolic link makes both paths the same folder.
         let is_earlier_in_use =
             earlier_state == FolderState::Intact && !lacks_files(checkout, earlier);
         let earlier_folder = resolved(checkout, earlier);
@@ -65,6 +71,7 @@ impl IncompleteMove {
             return None;
         }
 
+        // No task has started at the present path yet. What the earlier path had decides whether data can be missing.
         let had_no_data = match earlier_state {
             FolderState::Unrecorded | FolderState::DeletedEmpty => true,
             FolderState::Intact => lacks_files(checkout, earlier),

@@ -18,6 +18,7 @@ mod nested;
 mod node_needs;
 mod parts;
 mod path_warnings;
+mod replacement;
 mod rewrite;
 mod sources;
 pub mod superseded;
@@ -90,35 +91,26 @@ pub struct MountPlan {
     pub direct_mounts: Vec<DirectMounts>,
 }
 
-/// Rewrites the mounts and constraints of a project's specs. Returns what else the deployment must do, and its findings.
+/// Replaces each bind mount in the `specs`, such as `./data:/data`, by a path of a node, a volume or a secret, and constrains
+/// each service that must run on one node. Returns the uploads and the decisions to record, with the findings for the user.
+///
+/// Fails at the first service whose mounts or node cannot work. The specs may then be partly rewritten.
 pub fn plan(
     project: &ProjectFolder<'_>,
     mut specs: Vec<&mut ServiceSpec>,
     cluster: &ClusterSnapshot<'_>,
 ) -> Result<(MountPlan, Vec<Finding>), PreparationRefusal> {
     let wanted = Vec::from_iter(specs.iter().map(|spec| &**spec));
-    let all = [&wanted[..], &project.unselected].concat();
-    let mut planner = MountPlanner {
-        project,
-        cluster,
-        group_members: together::group_members(&all),
-        members_sharing_home: together::members_sharing_home(&all, &cluster.record),
-        expected_nodes: BTreeMap::new(),
-        parts: BTreeSet::new(),
-        sent_without_place: Vec::new(),
-        keeps_earlier_path: false,
-        sources: Sources::new(project, &all, &cluster.deployed),
-        shares_loopback: home::shares_loopback(&all),
-        network_groups: together::network_groups(&all),
-        plan: MountPlan { record: cluster.record.clone(), ..MountPlan::default() },
-        findings: Vec::new(),
-    };
+    let mut planner = MountPlanner::new(project, &wanted, cluster);
 
+    // Locate the data that exists already, so that the services are placed where it is.
     planner.adopt_places(&wanted)?;
     planner.expect_volumes_beside_bound_ones(&wanted);
     for spec in wanted {
         planner.find_unsent_paths_behind_links(spec);
     }
+
+    // Choose the node of each service, and rewrite its mounts.
     for spec in &mut specs {
         let service = spec.name().to_owned();
         planner.add_nested_data(spec);
@@ -127,12 +119,13 @@ pub fn plan(
         planner.find_unplaced_host_gateway(spec);
     }
 
-    // After a removal, only the recorded folder tells where the kept files are.
+    // A service still reads files from the previous project folder, because this one lacks them. Keep that folder in the
+    // record: after `down`, no deployed spec is left to tell where those files are.
     if planner.keeps_earlier_path {
         planner.plan.record.folder.clone_from(&cluster.record.folder);
     }
 
-    // All places are decided. The remaining steps only add findings.
+    // All mounts are decided. The remaining steps only add warnings.
     planner.find_copies_of_direct_data();
     planner.find_sources_inside_volumes();
     planner.find_sources_apart_from_their_data();
@@ -168,4 +161,32 @@ struct MountPlanner<'p> {
     network_groups: Vec<Vec<ServiceSpec>>,
     plan: MountPlan,
     findings: Vec<Finding>,
+}
+
+impl<'p> MountPlanner<'p> {
+    /// Returns a planner that has only the decisions of earlier deployments. `wanted` has the specs to deploy.
+    fn new(
+        project: &'p ProjectFolder<'p>,
+        wanted: &[&ServiceSpec],
+        cluster: &'p ClusterSnapshot<'p>,
+    ) -> Self {
+        let mut all: Vec<&ServiceSpec> = wanted.to_vec();
+        all.extend(project.unselected.iter().copied());
+
+        Self {
+            project,
+            cluster,
+            group_members: together::group_members(&all),
+            members_sharing_home: together::members_sharing_home(&all, &cluster.record),
+            expected_nodes: BTreeMap::new(),
+            parts: BTreeSet::new(),
+            sent_without_place: Vec::new(),
+            keeps_earlier_path: false,
+            sources: Sources::new(project, &all, &cluster.deployed),
+            shares_loopback: home::shares_loopback(&all),
+            network_groups: together::network_groups(&all),
+            plan: MountPlan { record: cluster.record.clone(), ..MountPlan::default() },
+            findings: Vec::new(),
+        }
+    }
 }

@@ -75,9 +75,10 @@ impl FolderHistory {
 }
 
 impl PathChanges {
-    /// Updates the recorded paths on the node of a checkout if their project folder has moved, or its links have changed.
-    /// Returns those moves, and the paths that the client has found empty, missing or replaced.
-    pub fn follow_project_folder(record: &mut ProjectRecord, checkout: &ProjectCheckout) -> Self {
+    /// Detects what has happened to the recorded paths on the client's node since the last deployment, and returns that. The
+    /// `checkout` is what the client sees there now. If the user has moved the project folder or changed a symbolic link,
+    /// the paths in `record` follow: `/old/data` becomes `/new/data`.
+    pub fn detect_and_follow(record: &mut ProjectRecord, checkout: &ProjectCheckout) -> Self {
         let origin = &checkout.origin.clone().unwrap_or_default();
         let mut changes = Self::default();
 
@@ -92,23 +93,36 @@ impl PathChanges {
             if let FolderHistory::MovedFrom(earlier) = &history {
                 changes.move_place(key, place, earlier, &origin.folder);
             }
-
-            let path = place.path.clone();
-            let found = checkout.found_paths.get(&path).cloned().unwrap_or_default();
-            if found.has_no_entry {
-                changes.empty_paths.push(path.clone());
-            }
-
-            if found.is_missing && is_of_other_checkout(key, place, origin) {
-                changes.lost_paths.insert(key.clone(), path);
-            } else if found.is_missing {
-                changes.deleted_paths.push(path);
-            } else if history == FolderHistory::Replaced {
-                changes.replaced_paths.push(path);
-            }
+            changes.classify_path(key, place, &history, checkout, origin);
         }
-        changes.empty_paths.extend(empty_inner_paths(record, checkout));
         changes
+    }
+
+    /// Lists the path of a place if the client has found it empty, missing, or replaced together with the project folder.
+    /// `key` is its name in the compose files, such as `./data`.
+    fn classify_path(
+        &mut self,
+        key: &str,
+        place: &MountPlace,
+        history: &FolderHistory,
+        checkout: &ProjectCheckout,
+        origin: &ProjectOrigin,
+    ) {
+        let path = place.path.clone();
+        let found = checkout.found_paths.get(&path).cloned().unwrap_or_default();
+        if found.has_no_entry {
+            self.empty_paths.push(path.clone());
+        }
+
+        if found.is_missing && is_of_other_checkout(key, place, origin) {
+            // The path was in another copy of the project, which may only have moved. Mounting it is refused.
+            self.lost_paths.insert(key.to_owned(), path);
+        } else if found.is_missing {
+            // The path is the one that these compose files name, so the user may have deleted it on purpose.
+            self.deleted_paths.push(path);
+        } else if *history == FolderHistory::Replaced {
+            self.replaced_paths.push(path);
+        }
     }
 
     /// Rewrites the path of a place whose project folder has moved, and reports the move.

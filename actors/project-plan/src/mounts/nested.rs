@@ -14,14 +14,18 @@ use super::{MountPlanner, home::is_global, kept_files::kept_secret};
 use crate::deployed::spec_of;
 
 impl MountPlanner<'_> {
-    /// Adds mounts so that a service sees live data inside its read-only folders. If it reads `./site`, and the data of
-    /// `./site/uploads` is not in this checkout, it gets a mount for `./site/uploads` too.
+    /// Adds mounts so that a service sees the data that other services write inside its read-only folders. For example, it
+    /// reads `./site`, and another service writes `./site/uploads`, whose data lies in a volume and not in this project folder.
+    /// The reader then gets a read-only mount of `./site/uploads` too.
+    ///
+    /// If the reader cannot run on the node of that data, it gets a warning in place of the mounts.
     pub(super) fn add_nested_data(&mut self, spec: &mut ServiceSpec) {
         let is_only_read =
             |mount: &&Mount| !self.sources.is_of_node(mount) && !self.sources.is_writable(mount);
 
         for outer in Vec::from_iter(spec.bind_mounts().filter(is_only_read).cloned()) {
-            // The folder of another checkout is kept only if it has the live data itself.
+            // This project folder lacks `outer`, and the service keeps the files of an earlier deployment. `kept_files`
+            // returns only files that already show the data inside them, so no mount is needed.
             if self.kept_files(&outer, spec).is_some() {
                 continue;
             }
@@ -43,10 +47,11 @@ impl MountPlanner<'_> {
             let service = spec.name().to_owned();
             let Some(container) = spec.container_mut() else { return };
             if self.kind_of(&outer) == Some(Kind::Absent) {
+                // `outer` does not exist here, so a folder with only the mount points is uploaded in its place.
                 container.mounts.retain(|mount| *mount != outer);
                 self.send_missing_folder(outer, &nested, &service);
             } else if self.cluster.local_node.is_some() {
-                // The checkout is on a node and may be mounted as it is, so only its folders can be mount points.
+                // The project folder is on a node, so `outer` may be mounted directly. Skip the inner folders that it lacks.
                 nested.retain(|inner| self.kind_of(inner) == Some(Kind::Folder));
             }
             container.mounts.extend(nested);

@@ -12,14 +12,19 @@ use protocol::{
 use super::MountPlanner;
 
 impl MountPlanner<'_> {
-    /// Decides whether a source without a recorded place is mounted from the volume of a folder around it, as `./data/logs`
-    /// from the volume of `./data`. If so, returns the key of that folder.
+    /// Decides whether a source that is new to the record is mounted from the volume of a folder around it, as `./data/logs`
+    /// from the volume of `./data`. If so, returns the name of that folder in the compose files, here `./data`. `home` is the
+    /// node that the service must run on, if any.
+    ///
+    /// Returns `None` if no folder around the source is a volume, if the service mounts the project folder directly or
+    /// cannot use the volume, if the source is a configuration file, or if the service already has a read-only copy of it.
     pub(super) fn outer_volume(
         &self,
         mount: &Mount,
         spec: &ServiceSpec,
         home: Option<&str>,
     ) -> Option<String> {
+        // A single file counts as configuration, and is uploaded by itself, unless the user has declared it as data.
         let is_file = self.is_file(mount);
         if is_file && !self.is_declared(mount, Declaration::Data) {
             return None;
@@ -29,6 +34,7 @@ impl MountPlanner<'_> {
         let key = self.sources.key(&outer);
         let volume = volume_of(self.project.stack, key);
 
+        // A service that already mounts the source from this volume goes on doing so. `--reset-mounts` ignores what is deployed.
         let deployed =
             self.cluster.deployed.get(spec.name()).filter(|_| !self.cluster.resets_places);
         let mut deployed_mounts = deployed.iter().flat_map(|service| &service.mounts);
@@ -38,8 +44,9 @@ impl MountPlanner<'_> {
             return Some(key.to_owned());
         }
 
-        // A deployed reader keeps its copy, because an unchanged deployment replaces no task.
-        let has_copy = deployed.is_some() && self.has_deployed_copy(spec, mount, None);
+        // A service may already run with a separate copy of a read-only source, such as a secret. It keeps that copy:
+        // switching to the volume would change its spec, and so restart it although the user has changed nothing.
+        let has_copy = deployed.is_some() && self.has_deployed_copy(spec, mount);
         let keeps_copy = has_copy && !self.sources.is_writable(mount);
         if keeps_copy {
             return None;

@@ -8,25 +8,16 @@ use protocol::{
     project_path::volume_of,
     swarm::{
         DirectMounts, FileUpload, FolderUpload, KeptSecret, MountPlace, PlacedMount, ServicePlaces,
-        mount_source::{Declaration, Kind},
+        mount_source::Declaration,
     },
     wire::{ContainerSpec, Mount, ServiceSpec, mount::Type},
 };
 
-use super::{MountPlanner, kept_files::KeptFiles};
+use super::{MountPlanner, replacement::Replacement};
 use crate::facts::volume_mount::VolumePlace;
 
 /// How much of the name of a sent file's secret may precede its checksum. Later versions add a number.
 const SECRET_WORDS_BYTES_MAX: usize = 48;
-
-/// What stands for the source of a bind mount.
-enum Replacement {
-    /// A path of a node.
-    Path(MountPlace),
-    Volume(MountPlace),
-    /// A secret, which is sent unless the deployed one is kept.
-    Secret(Option<KeptSecret>),
-}
 
 /// Returns the name of the secret that stands for a key.
 pub(super) fn secret_of(project: &str, key: &str) -> String {
@@ -56,9 +47,11 @@ fn unsent_changes_warning(
 }
 
 impl MountPlanner<'_> {
-    /// Adds a service to the plan: chooses and records its home, which is the node that it must run on, replaces its
-    /// bind mounts, and pins its spec to the home if it has one. Fails if the home or a mount cannot work.
+    /// Adds a service to the plan. Chooses and records its *home*, the node that it must run on, replaces its bind mounts by
+    /// paths of that node, volumes or secrets, and constrains the spec to that node. A service that can run on any node gets
+    /// no constraint. Fails if the home or a mount cannot work.
     pub(super) fn add_service(&mut self, spec: &mut ServiceSpec) -> Result<(), String> {
+        // Start with an empty list of replaced mounts. It stays empty if no bind mount, port or network ties the service down.
         spec.set_places(ServicePlaces::default());
         if !self.may_need_home(spec) {
             self.remove_home_pinned_by_user(spec);
@@ -70,18 +63,7 @@ impl MountPlanner<'_> {
         let reason = self.reason_for_home(spec);
         self.find_unmet_needs(spec, home.as_deref());
 
-        // An empty ID records that any node will do.
-        self.plan.record.homes.insert(name.clone(), home.clone().unwrap_or_default());
-        if self.is_local(home.as_deref()) {
-            self.note_followed_sources(spec);
-
-            let uses_project_folder =
-                spec.bind_mounts().any(|mount| self.sources.key(mount).starts_with("./"));
-            if uses_project_folder {
-                self.plan.record.folder = self.project.path.display().to_string();
-            }
-        }
-
+        self.record_home(spec, home.as_deref());
         self.replace_bind_mounts(spec, home.as_deref())?;
 
         let Some(home) = home else {
@@ -97,6 +79,24 @@ impl MountPlanner<'_> {
 
         spec.add_pin(&home);
         Ok(())
+    }
+
+    /// Records the node that a service must run on. If that node has the project folder, also records what the service
+    /// mounts directly from there.
+    fn record_home(&mut self, spec: &ServiceSpec, home: Option<&str>) {
+        // An empty ID records that any node will do.
+        self.plan.record.homes.insert(spec.name().to_owned(), home.unwrap_or_default().to_owned());
+        if !self.is_local(home) {
+            return;
+        }
+
+        self.note_followed_sources(spec);
+
+        let uses_project_folder =
+            spec.bind_mounts().any(|mount| self.sources.key(mount).starts_with("./"));
+        if uses_project_folder {
+            self.plan.record.folder = self.project.path.display().to_string();
+        }
     }
 
     /// Tells the user where the ports of a service without a home listen.
@@ -216,138 +216,6 @@ impl MountPlanner<'_> {
             paths.entry(place.part_of.clone()).or_default();
         }
         paths.insert(self.sources.key(mount).to_owned(), place);
-    }
-
-    /// Decides whether a bind mount becomes a path of a node, a volume or a secret. The place that an earlier deployment
-    /// has recorded comes first, because the data is there.
-    fn replacement(
-        &mut self,
-        mount: &Mount,
-        spec: &ServiceSpec,
-        home: Option<&str>,
-    ) -> Result<Replacement, String> {
-        // `volume move` may have made a volume of a file. If the user now declares it as source, it is sent again.
-        let is_source_again =
-            |place: &MountPlace| place.is_file && self.is_declared(mount, Declaration::Source);
-        let recorded = self.recorded_place(mount).filter(|place| !is_source_again(place)).cloned();
-
-        match recorded {
-            None => self.first_replacement(mount, spec, home),
-            Some(place) if place.path.is_empty() => Ok(Replacement::Volume(place)),
-            Some(place) if self.has_writer(mount, &place) => Ok(Replacement::Path(place)),
-            Some(place) => {
-                Ok(Replacement::Path(self.place_without_writer(mount, place, spec.name(), home)))
-            }
-        }
-    }
-
-    /// Decides what a bind mount without a recorded place becomes.
-    fn first_replacement(
-        &mut self,
-        mount: &Mount,
-        spec: &ServiceSpec,
-        home: Option<&str>,
-    ) -> Result<Replacement, String> {
-        if let Some(part_of) = self.outer_volume(mount, spec, home) {
-            return Ok(Replacement::Volume(MountPlace { part_of, ..Default::default() }));
-        }
-
-        match self.kept_files(mount, spec) {
-            Some(KeptFiles::Path(place)) => return self.keep_path(mount, place, home),
-            Some(KeptFiles::Volume(place)) => return Ok(Replacement::Volume(place)),
-            Some(KeptFiles::Secret(secret)) => return Ok(Replacement::Secret(Some(secret))),
-            None => {}
-        }
-
-        let key = self.sources.key(mount);
-        let file = &self.project.sources[&mount.source];
-        let is_writable = self.sources.is_writable(mount);
-
-        // The tasks run where the source is, so they mount it directly.
-        if self.is_local(home) || self.sources.is_of_node(mount) {
-            // A link such as `current` may later lead to another release, and data must not follow it.
-            let holds_project_data = is_writable && !self.sources.is_of_node(mount);
-            let path = if holds_project_data { &file.resolved_path } else { &mount.source };
-            let node_id = home.unwrap_or_default().to_owned();
-            return Ok(Replacement::Path(MountPlace {
-                node_id,
-                path: path.clone(),
-                ..Default::default()
-            }));
-        }
-
-        // The tasks run on another machine, so data becomes a volume, and all else is sent as a secret.
-        let may_be_absent = mount.bind_options.is_some_and(|options| options.createmountpoint);
-        let is_data_file = is_writable && file.declaration() == Declaration::Data;
-        match file.kind() {
-            Kind::Absent if may_be_absent => Ok(Replacement::Volume(MountPlace::default())),
-            Kind::Absent => Err(format!("{key} does not exist: create it")),
-            Kind::Folder if is_writable => Ok(Replacement::Volume(MountPlace::default())),
-            Kind::File | Kind::LargeFile if is_data_file => {
-                Ok(Replacement::Volume(MountPlace { is_file: true, ..Default::default() }))
-            }
-            Kind::Folder | Kind::File | Kind::LargeFile => Ok(Replacement::Secret(None)),
-        }
-    }
-
-    /// Lets a service go on reading the path of another checkout. Fails if the service leaves the node of that path.
-    fn keep_path(
-        &mut self,
-        mount: &Mount,
-        place: MountPlace,
-        home: Option<&str>,
-    ) -> Result<Replacement, String> {
-        if home != Some(place.node_id.as_str()) {
-            return Err(format!(
-                "{} has no files here, and the service would leave those in {} on {}: copy them \
-                 into this project folder",
-                self.sources.key(mount),
-                place.path,
-                self.node_name(&place.node_id)
-            ));
-        }
-
-        self.keeps_earlier_path = true;
-        Ok(Replacement::Path(place))
-    }
-
-    fn has_writer(&self, mount: &Mount, place: &MountPlace) -> bool {
-        self.sources.is_writable(mount)
-            || self.sources.is_written_by_others(&place.path)
-            || self.is_inside_written_folder(place)
-    }
-
-    /// Returns the path for a source that was writable once. It follows a new checkout on its node, and otherwise stays
-    /// as it is deployed. Its record remains for the case that it becomes writable again.
-    fn place_without_writer(
-        &mut self,
-        mount: &Mount,
-        recorded: MountPlace,
-        service: &str,
-        home: Option<&str>,
-    ) -> MountPlace {
-        let deployed =
-            self.cluster.deployed.get(service).into_iter().flat_map(|service| &service.mounts);
-        let mut binds = deployed.filter(|old| old.r#type() == Type::Bind && old.readonly);
-        let present = binds.find(|old| old.target == mount.target).map(|old| &old.source);
-        let present = present.unwrap_or(&recorded.path).clone();
-
-        let exists_here =
-            self.is_local(home) && self.project.sources[&mount.source].kind() != Kind::Absent;
-        let would_lose_files = self.lacks_files(mount) && !self.is_found_empty(&present);
-        if !exists_here || would_lose_files || self.is_source_of(mount, &present) {
-            return MountPlace { path: present, ..recorded };
-        }
-
-        if present == recorded.path {
-            let statement = format!(
-                "{} is read-only, so it is now mounted from this project folder: what tasks have \
-                 written earlier stays in {present}",
-                self.sources.key(mount)
-            );
-            self.findings.push(FindingCode::DataLeftBehind.of_service(service, statement));
-        }
-        MountPlace { path: mount.source.clone(), ..recorded }
     }
 
     /// Whether a path is the source of a mount, with or without its links.

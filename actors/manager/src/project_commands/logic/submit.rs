@@ -63,7 +63,11 @@ pub fn find(view: &View, project: &str, id: &str) -> Option<ProjectCommand> {
 }
 
 impl PlannedCommand {
-    /// Plans a request, and checks that its author may do every step.
+    /// Turns a request such as `stop` or `down` into the steps of a command, without storing anything. `volumes` are the
+    /// volumes that the nodes have listed, which only `down -v` needs.
+    ///
+    /// Fails if the request is invalid, if this cluster cannot execute it, if the `author` lacks the right to a step, or
+    /// if a step would delete a protected volume.
     pub fn new(
         view: &View,
         request: &CommandRequest,
@@ -87,11 +91,15 @@ impl PlannedCommand {
         command.author = Some(author);
         parts::check_size(request, &command)?;
 
+        // `down -v` must not succeed and silently keep the volumes, so it is refused to an author who may not delete every
+        // volume. The exception is a preview that was deployed with `--disposable`, for which the checks of the steps suffice.
         let rights = CommandRights::new(view, &command);
-        if needs_volumes(request) && project.record.disposable_by.is_empty() {
-            // The plan of a deployer would keep all volumes, which is not what it has asked for.
+        let asks_to_delete_volumes = needs_volumes(request);
+        let is_disposable_preview = !project.record.disposable_by.is_empty();
+        if asks_to_delete_volumes && !is_disposable_preview {
             rights.check_all_volumes()?;
         }
+
         for step in command.steps() {
             rights.check_step(step)?;
             check_edit(view, step)?;

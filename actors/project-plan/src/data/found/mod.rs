@@ -39,7 +39,10 @@ pub(super) struct FoundUses<'f> {
 }
 
 impl<'f> FoundUses<'f> {
-    /// Selects what concerns the `wanted` services. A preview neither takes nor misses any data.
+    /// Selects the data that may belong to the `wanted` services, from what the nodes have and the managers do not know,
+    /// as after a restore of the managers from an old backup.
+    ///
+    /// The selection is empty if the nodes were not asked, or if the project is a preview, whose data is disposable.
     pub(super) fn of(
         wanted: &[&'f ServiceSpec],
         facts: &'f DataFacts,
@@ -58,23 +61,34 @@ impl<'f> FoundUses<'f> {
 
         for spec in wanted.iter().copied() {
             let name = spec.name();
-            let noted = found.places.iter().filter(|place| is_missed_by(spec, place, facts));
-            let mut own = Vec::from_iter(noted.cloned());
-            own.extend(rivals_of_folders(spec, &own, found));
-
             let has_id = running.contains_key(name) || record.next_service_id(name).is_some();
-            if !has_id && keeps_image_volumes(spec) {
-                uses.services_without_id.push(name);
 
-                if own.iter().all(|place| place.kind() != Kind::ImageVolume) {
-                    own.extend(image_volumes_by_name(spec, facts, found));
-                }
-            } else if !has_id && let Some(id) = noted_id(name, facts, found) {
-                uses.unbound_ids.insert(name.to_owned(), id.to_owned());
-            }
-            uses.candidates.extend(own);
+            uses.add_service(spec, found, has_id);
         }
         uses
+    }
+
+    /// Adds the `found` folders and volumes that one service may have used. `has_id` tells whether the managers know the ID
+    /// of the service, which is part of the names of the volumes that its image declares.
+    fn add_service(&mut self, spec: &'f ServiceSpec, found: &FoundData, has_id: bool) {
+        let facts = self.facts;
+        let name = spec.name();
+
+        let noted = found.places.iter().filter(|place| is_missed_by(spec, place, facts));
+        let mut own = Vec::from_iter(noted.cloned());
+        own.extend(rivals_of_folders(spec, &own, found));
+
+        if !has_id && keeps_image_volumes(spec) {
+            self.services_without_id.push(name);
+
+            // If no node remembers which volumes of its image the service has used, only their names can tell.
+            if own.iter().all(|place| place.kind() != Kind::ImageVolume) {
+                own.extend(image_volumes_by_name(spec, facts, found));
+            }
+        } else if !has_id && let Some(id) = noted_id(name, facts, found) {
+            self.unbound_ids.insert(name.to_owned(), id.to_owned());
+        }
+        self.candidates.extend(own);
     }
 
     /// Lets each new service return to the volumes of its image as after `down`, unless they are those of several IDs.
@@ -101,8 +115,12 @@ impl<'f> FoundUses<'f> {
         }
     }
 
-    /// Adds the findings about the found data to a plan. `before` is the record with which the `services` were compared.
-    pub(super) fn judge(
+    /// Adds a finding to a plan for each service that would start without data that was found for it on a node, that would
+    /// take the data of another project, or whose data may be on a node that has not answered. The plan's record lists
+    /// the unused data as left behind. `before` is the record before this deployment.
+    ///
+    /// Does nothing if the nodes were not asked, or if the project is a preview, whose data is disposable.
+    pub(super) fn report_risks(
         &self,
         plan: &mut DataPlan,
         services: &[ServiceMounts<'_>],
@@ -114,28 +132,36 @@ impl<'f> FoundUses<'f> {
 
         for service in services {
             let own = self.candidates.iter().filter(|place| place.service == service.name);
-            let (taken, mut missed): (Vec<_>, Vec<_>) =
+            let (still_mounted, mut missed): (Vec<_>, Vec<_>) =
                 own.partition(|place| service.continues(&place.to_use()));
 
-            // The comparison with the record has named these already.
+            // If the record knows the data, the caller has already reported that the service leaves it.
             missed.retain(|place| !before.uses.contains(&place.to_use()));
             if !missed.is_empty() {
                 plan.findings.push(self.missed_data(service.name, &missed));
                 plan.record.left_uses.extend(missed.iter().map(|place| place.to_use()));
             }
-            plan.findings.extend(self.data_of_other_origin(service.name, &taken));
+            plan.findings.extend(self.data_of_other_origin(service.name, &still_mounted));
 
             if self.has_new_place(service.name, before, &plan.record) {
                 plan.findings.extend(self.awaited_nodes(service.name, found));
                 plan.findings.extend(absent_nodes(service.name, found));
             }
         }
+    }
+
+    /// Notes in the new `record` whether later deployments must ask the nodes again for data that the managers do not
+    /// know. `before` is the record that it replaces.
+    pub(super) fn record_completeness(&self, record: &mut ProjectData, before: &ProjectData) {
+        let Some(found) = self.facts.found.as_ref().filter(|_| !before.is_disposable()) else {
+            return;
+        };
 
         if found.is_complete {
-            plan.record.complete_until_unix_nanos = None;
+            record.complete_until_unix_nanos = None;
         } else if found.is_after_restore && before.origin.is_none() {
             // The project may only seem new, so later deployments ask again until every node has answered.
-            plan.record.complete_until_unix_nanos.get_or_insert(0);
+            record.complete_until_unix_nanos.get_or_insert(0);
         }
     }
 
