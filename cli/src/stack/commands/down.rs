@@ -100,6 +100,7 @@ pub(super) async fn remove_stopped(
     let mut project = DeployedProject::open(&files, connection).await?;
     let candidates = chosen_services(&mut project, &files, &flags.services.keys).await?;
 
+    // With `--stop`, a running service goes too, unless a one-off container from `swarmctl run` still belongs to it.
     let scope = if flags.stop { Scope::ServicesWithoutRuns } else { Scope::EndedServices };
     let verb = RemoveVerb { scope: scope.into(), ..Default::default() };
     let mut request =
