@@ -103,7 +103,7 @@ fn roll_back(view: &View, stack: &mut Stack, now: Timestamp) -> Result<(), Strin
         }
     }
 
-    let target = revisions::automatic_rollback_target(stack)?;
+    let target = revisions::automatic_rollback_target(view, stack)?;
     let (plan, kept_volumes) = plan_back_to(view, stack, target, now)?;
     let steps = plan.steps(&observe::running(view, &stack.name));
 

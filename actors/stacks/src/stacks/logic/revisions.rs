@@ -14,9 +14,10 @@ use protocol::{
     objects::unix_nanos,
     remedy,
     swarm::{
-        RolloutStep, Stack, StackRevision, StackService, rollout_options::Wait,
+        RolloutStep, Stack, StackContent, StackRevision, StackService, rollout_options::Wait,
         stack_revision::State,
     },
+    wire::ServiceSpec,
 };
 use rollout::{
     convergence::Stage,
@@ -183,29 +184,65 @@ pub(super) fn restoration(
     Ok(Restoration { services: content.services, added_since, findings })
 }
 
+/// Whether `run` has added a placeholder in a revision, and a return to it would stop a service that has been deployed
+/// since. A release that only carries the placeholder of an earlier run along does not count.
+fn is_left_by_run(view: &View, stack: &Stack, revision: &StackRevision) -> bool {
+    let load = |revision: &StackRevision| content::load(view, &stack.name, revision);
+    let Ok(own) = load(revision) else { return false };
+    let placeholders = placeholder_names(&own);
+
+    let is_deployed =
+        |name: &str| view.service_named(name).is_some_and(|service| !service.spec.is_placeholder());
+    if !placeholders.iter().copied().any(is_deployed) {
+        return false;
+    }
+
+    let mut earlier = stack.revisions.iter().filter(|other| other.number < revision.number);
+    let last_release = earlier.find(|other| release_id(other) != release_id(revision));
+    let before = last_release.and_then(|release| load(release).ok()).unwrap_or_default();
+
+    placeholders.len() == own.services.len() || !placeholders.is_subset(&placeholder_names(&before))
+}
+
+fn placeholder_names(stored: &StackContent) -> BTreeSet<&str> {
+    content::specs(stored).filter(|spec| spec.is_placeholder()).map(ServiceSpec::name).collect()
+}
+
+/// Returns the revisions among which a rollback chooses by itself, newest first.
+fn possible_targets<'s>(view: &View, stack: &'s Stack) -> impl Iterator<Item = &'s StackRevision> {
+    stack.revisions.iter().skip(1).filter(move |revision| !is_left_by_run(view, stack, revision))
+}
+
 /// Returns the target of `stack rollback`: the latest revision that was written without a failure, and whose specs
 /// differ from those of the newest revision.
-pub(super) fn manual_rollback_target(stack: &Stack) -> Option<&StackRevision> {
-    let (newest, earlier) = stack.revisions.split_first()?;
-    earlier
-        .iter()
+pub(super) fn manual_rollback_target<'s>(
+    view: &View,
+    stack: &'s Stack,
+) -> Option<&'s StackRevision> {
+    let newest = stack.revisions.first()?;
+    possible_targets(view, stack)
         .find(|revision| release_id(revision) != release_id(newest) && may_be_good(revision))
 }
 
 /// Returns the latest revision before the newest that was written without a failure.
-pub(super) fn last_that_may_be_good(stack: &Stack) -> Option<&StackRevision> {
-    stack.revisions.iter().skip(1).find(|revision| may_be_good(revision))
+pub(super) fn last_that_may_be_good<'s>(
+    view: &View,
+    stack: &'s Stack,
+) -> Option<&'s StackRevision> {
+    possible_targets(view, stack).find(|revision| may_be_good(revision))
 }
 
 /// Returns the target of an automatic rollback: the last good revision, or else the last that has
 /// not failed. The error says why no rollback would help.
-pub(super) fn automatic_rollback_target(stack: &Stack) -> Result<&StackRevision, &'static str> {
+pub(super) fn automatic_rollback_target<'s>(
+    view: &View,
+    stack: &'s Stack,
+) -> Result<&'s StackRevision, &'static str> {
     let newest = &stack.revisions[0];
-    let earlier = &stack.revisions[1..];
 
-    let last_good = earlier.iter().find(|revision| is_good(revision));
+    let last_good = possible_targets(view, stack).find(|revision| is_good(revision));
     let target = last_good
-        .or_else(|| last_that_may_be_good(stack))
+        .or_else(|| last_that_may_be_good(view, stack))
         .ok_or("no earlier revision has worked")?;
 
     if release_id(target) == release_id(newest) {

@@ -233,3 +233,20 @@ fn rollback_without_a_target_names_the_completed_revision_with_the_same_specs() 
 
     assert!(refusal.to_string().ends_with("add --to 1"), "{refusal}");
 }
+
+#[test]
+fn rollback_does_not_return_to_the_placeholder_of_a_run() {
+    let mut rig = StackRig::new();
+    let mut placeholder = web_spec("old");
+    placeholder.make_placeholder();
+    rig.roll_out(placeholder);
+    rig.roll_out(web_spec("new"));
+
+    let ticket = Some(rig.ticket());
+    let request = RollbackStackRequest { name: STACK.into(), ticket, ..Default::default() };
+    let Err(refusal) = Submission::rollback(&rig.view, request, admin(), NOW) else {
+        panic!("the service has had no earlier release");
+    };
+
+    assert!(refusal.to_string().contains("no earlier revision"), "{refusal}");
+}

@@ -37,7 +37,7 @@ impl Submission {
             return Ok(submission);
         }
 
-        let target = requested_target(&stack, request.revision)?;
+        let target = requested_target(view, &stack, request.revision)?;
         let every_service = |_name: &str| true;
         let restoration = revisions::restoration(view, &stack, target, every_service)?;
         let specs = restoration.services.iter().filter_map(|service| service.spec.as_ref());
@@ -69,20 +69,24 @@ impl Submission {
 }
 
 /// Returns the revision that the number in a rollback request stands for.
-fn requested_target(stack: &Stack, number: u64) -> Result<&StackRevision, Error> {
+fn requested_target<'s>(
+    view: &View,
+    stack: &'s Stack,
+    number: u64,
+) -> Result<&'s StackRevision, Error> {
     if number != PREVIOUS_REVISION {
         return revisions::numbered(stack, number);
     }
 
-    revisions::manual_rollback_target(stack)
-        .ok_or_else(|| Error::FailedPrecondition(describe_missing_target(stack)))
+    revisions::manual_rollback_target(view, stack)
+        .ok_or_else(|| Error::FailedPrecondition(describe_missing_target(view, stack)))
 }
 
 /// Says why a rollback finds no revision by itself.
-fn describe_missing_target(stack: &Stack) -> String {
+fn describe_missing_target(view: &View, stack: &Stack) -> String {
     let name = &stack.name;
 
-    match revisions::last_that_may_be_good(stack) {
+    match revisions::last_that_may_be_good(view, stack) {
         Some(StackRevision { number, .. }) => format!(
             "revision {number} of stack {name} has the same specs as the newest one, and no revision \
              with other specs has worked: to write these specs again, add --to {number}"
