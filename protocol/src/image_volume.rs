@@ -122,6 +122,12 @@ impl ProjectData {
             .filter(move |one| one.service == service && one.kind() == Kind::ImageVolume)
     }
 
+    /// Returns the uses of the volumes that a removed service has had from its image, and to which it was not bound.
+    pub fn unbound_uses_of<'r>(&'r self, service: &'r str) -> impl Iterator<Item = &'r DataUse> {
+        let is_reserved = self.reserved_service_ids.contains_key(service);
+        self.unbound_uses.iter().filter(move |one| is_reserved && one.service == service)
+    }
+
     /// Returns the ID that a service gets when it is created, because volumes of its image are named after that ID.
     pub fn next_service_id<'r>(&'r self, service: &'r str) -> Option<&'r str> {
         let mut owners =

@@ -6,6 +6,7 @@ mod moves;
 mod origin;
 pub mod renewal;
 mod reserved_ids;
+mod unbound;
 
 use std::collections::BTreeSet;
 
@@ -100,6 +101,7 @@ pub fn plan_data(
 
     let findings = left_behind.iter().map(|data| data.judged(facts, cluster)).collect();
     let mut plan = DataPlan { record, findings };
+    plan.findings.extend(unbound::left_behind(wanted, facts, running, cluster));
     found.report_risks(&mut plan, &services, &before);
     origin::check(&mut plan, facts, cluster);
     report_protection(&mut plan, facts, &before, &cluster.project);
@@ -178,6 +180,7 @@ pub fn record_after_removal(running: &Running, cluster: &DataSnapshot) -> Option
     record.returned_keys.clear();
     record.restarts.clear();
     reserved_ids::reserve_ids_of_removed(&mut record, running, cluster);
+    unbound::record_removal(&mut record, running, cluster);
 
     let has_volumes = !record.own_volumes.is_empty()
         || !record.reserved_service_ids.is_empty()
@@ -208,6 +211,7 @@ fn with_deployed(running: &Running, cluster: &DataSnapshot) -> ProjectData {
         record.left_uses.retain(|one| has_data(one, cluster));
     }
     record.own_volumes.retain(|volume| cluster.bound_volumes.contains_key(volume));
+    record.unbound_uses.retain(|one| !running.contains_key(&one.service));
     reserved_ids::reserve_ids_of_uses(&mut record, running);
 
     let mut users = BTreeSet::from_iter(record.uses.iter().map(|one| &one.service));

@@ -134,6 +134,11 @@ pub(super) async fn prepare(
             Box::pin(prepare_project(client, stack, running, stored, options, findings)).await?;
     }
 
+    // The leader judges by these too whether an image takes volumes away.
+    if let Some(data) = &mut prepared.facts.data {
+        data.images.extend(images);
+    }
+
     Box::pin(anonymous.add_filled_paths(client, stack, &mut prepared.facts)).await?;
     Ok(prepared)
 }

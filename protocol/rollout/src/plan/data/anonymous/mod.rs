@@ -94,8 +94,6 @@ fn keep_earlier_volumes(
     for (path, earlier) in known.earlier_volumes(&services[index].spec) {
         let spec = &services[index].spec;
         let is_declared_by_image = known.declares(&service, &path);
-        // No use records the volumes of such replicas, so the plan of the data cannot notice their loss.
-        let is_unrecorded = !earlier.needs_mount && known.has_unbound_replicas(&service);
 
         match mount_at(spec, &path).cloned() {
             // The compose files declare an anonymous volume at the path.
@@ -119,11 +117,7 @@ fn keep_earlier_volumes(
             None if earlier.needs_mount && is_declared_by_image => {
                 add_own_mount(services, index, &earlier.name, &path, known.project);
             }
-            Some(_) if is_unrecorded => findings.push(left_by_all_replicas(&service, &path)),
-            None if is_unrecorded && !is_declared_by_image => {
-                findings.push(left_by_all_replicas(&service, &path));
-            }
-            // Nothing changes, or the user has mounted something else or nothing. `data::left` reports what that loses.
+            // Nothing changes, or the user has mounted something else or nothing. The plan of the data reports what that loses.
             Some(_) | None => {}
         }
     }
@@ -136,17 +130,6 @@ fn left_by_replicas(service: &str, path: &str) -> Finding {
          the volumes of the others"
     );
     let remedy = format!("to use that data, deploy an image with `VOLUME {path}`");
-
-    FindingCode::DataLeftBehind.of_service(service, statement).with_remedy(remedy)
-}
-
-fn left_by_all_replicas(service: &str, path: &str) -> Finding {
-    let statement = format!(
-        "{path} no longer has its data, which stays behind in the volumes that the image has \
-         given to the replicas"
-    );
-    let remedy =
-        format!("to use that data, deploy an image with `VOLUME {path}`, and mount nothing there");
 
     FindingCode::DataLeftBehind.of_service(service, statement).with_remedy(remedy)
 }
@@ -164,15 +147,6 @@ impl KnownVolumes<'_> {
     fn has_single_replica(&self, service: &str) -> bool {
         let deployed = self.running.get(service).and_then(|deployed| deployed.spec.as_ref());
         deployed.and_then(ServiceSpec::replicas) == Some(1)
-    }
-
-    /// Whether a service is deployed with several replicas that are not bound to the volumes of their image.
-    fn has_unbound_replicas(&self, service: &str) -> bool {
-        let deployed = self.running.get(service).and_then(|deployed| deployed.spec.as_ref());
-
-        deployed.is_some_and(|spec| {
-            spec.replicas().is_some_and(|replicas| replicas > 1) && !spec.binds_image_volumes()
-        })
     }
 
     /// Returns the anonymous volumes of a service, by their paths. A deployed spec has precedence over the record.
@@ -212,6 +186,14 @@ impl KnownVolumes<'_> {
                 let name = VolumeOwner::new(service, 1, id).volume_at(path);
                 volumes.insert(normal(path), EarlierVolume { name, needs_mount: false });
             }
+        }
+
+        // The volumes of a global service are named after the slot 0, so only a mount takes them from one mode to the other.
+        for one in self.record.unbound_uses_of(service) {
+            let was_global = VolumeOwner::of_volume(&one.location).is_some_and(|of| of.slot == 0);
+            let name = one.location.clone();
+            let needs_mount = was_global != is_global(wanted);
+            volumes.insert(one.target.clone(), EarlierVolume { name, needs_mount });
         }
 
         let uses = self.record.uses.iter().chain(&self.record.per_node_uses);

@@ -129,31 +129,6 @@ fn service_that_returns_as_a_global_one_keeps_the_volume_of_its_image() {
     assert_eq!(volume(&after[0]), Some(of_image()));
 }
 
-/// Two replicas run with the volumes of their image. They get these `mounts`, and an image that declares `paths`.
-fn findings_for_replicas(mounts: Vec<Mount>, paths: Vec<String>) -> Vec<Finding> {
-    let mut deployed = written("db", vec![]).spec;
-    deployed.mode = Some(Mode::Replicated(ReplicatedService { replicas: 2 }));
-    let service = Service { id: "x7k".into(), spec: Some(deployed), ..Default::default() };
-    let running = &Running::from([("shop_db".to_owned(), service)]);
-
-    let mut record = ProjectData::default();
-    record.images.insert("shop_db".into(), ImagePaths { paths: vec![PATH.into()] });
-    let images = &BTreeMap::from([("shop_db".to_owned(), ImagePaths { paths })]);
-
-    let known = KnownVolumes { project: "shop", record: &record, running, images };
-    assign(&mut [written("db", mounts)], known)
-}
-
-#[test]
-fn replicas_leave_data_behind_for_another_mount_or_an_image_without_the_volume() {
-    let named = Mount::of_project_volume("shop", "shop_rows", PATH);
-    let left = [left_by_all_replicas("shop_db", PATH)];
-
-    assert_eq!(findings_for_replicas(vec![named], vec![PATH.into()]), left);
-    assert_eq!(findings_for_replicas(vec![], vec![]), left);
-    assert!(findings_for_replicas(vec![], vec![PATH.into()]).is_empty());
-}
-
 #[test]
 fn replicas_keep_the_volumes_of_their_image() {
     let after = assigned(vec![written("db", vec![per_slot()])], &[written("db", vec![])], vec![]);
@@ -222,4 +197,31 @@ fn sharer_of_the_previous_release_keeps_its_spec() {
     let services = vec![written("db", vec![logs.clone()]), sharer(vec![logs])];
 
     assert_eq!(assigned(services.clone(), &services, vec![]), services);
+}
+
+#[test]
+fn removed_global_service_keeps_the_volume_of_its_image_in_either_mode() {
+    let location = VolumeOwner::new("shop_db", 0, "x7k").volume_at(PATH);
+    let mut record = ProjectData::default();
+    record.images.insert("shop_db".into(), ImagePaths { paths: vec![PATH.into()] });
+    record.reserved_service_ids.insert("shop_db".into(), "x7k".into());
+    record.unbound_uses.push(DataUse {
+        service: "shop_db".into(),
+        target: PATH.into(),
+        location: location.clone(),
+        ..Default::default()
+    });
+
+    let running = &Running::new();
+    let images = &BTreeMap::new();
+    let known = KnownVolumes { project: "shop", record: &record, running, images };
+    let mut replicated = [written("db", vec![])];
+    let mut global = replicated.clone();
+    global[0].spec.mode = Some(Mode::Global(GlobalService {}));
+
+    assign(&mut replicated, known);
+    assign(&mut global, known);
+
+    assert_eq!(volume(&replicated[0]), Some(location));
+    assert_eq!(volume(&global[0]), None);
 }

@@ -1,0 +1,159 @@
+//! Guards the volumes that an image gives to several replicas, or to a global service. No slot is bound to them, so they
+//! are not among the uses that `left` compares.
+
+use std::path::Path;
+
+use protocol::{
+    finding::{Finding, FindingCode},
+    image_volume::{VolumeOwner, is_generated_name},
+    swarm::{DataFacts, DataUse, ProjectData, data_use::Kind},
+    wire::{Service, ServiceSpec, service_spec::Mode},
+};
+use rollout::{
+    plan::data::{DataSnapshot, normalized},
+    planner::Running,
+};
+
+/// Names each path at which a `wanted` spec takes such volumes away from its service.
+pub(super) fn left_behind(
+    wanted: &[&ServiceSpec],
+    facts: &DataFacts,
+    running: &Running,
+    cluster: &DataSnapshot,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+
+    for spec in wanted {
+        let uses = match running.get(spec.name()) {
+            Some(deployed) => uses_of(deployed, cluster),
+            None => cluster.record.unbound_uses_of(spec.name()).cloned().collect(),
+        };
+        let left = uses.iter().filter(|old| !is_kept(old, spec, facts));
+        findings.extend(left.map(|old| judged(old, facts)));
+    }
+    findings
+}
+
+/// Records these volumes for the `running` services, which are about to be removed and have their IDs reserved.
+pub(super) fn record_removal(record: &mut ProjectData, running: &Running, cluster: &DataSnapshot) {
+    record.unbound_uses.retain(|one| !running.contains_key(&one.service));
+
+    for mut service in running.values().cloned() {
+        // A stopped service has no replicas, and would pass for one that is bound.
+        if let Some(spec) = &mut service.spec {
+            spec.start();
+        }
+        record.unbound_uses.extend(uses_of(&service, cluster));
+    }
+    record.unbound_uses.retain(|one| record.reserved_service_ids.contains_key(&one.service));
+}
+
+/// Returns the unbound volumes of a deployed service, with the names that they have in its first slot.
+fn uses_of(deployed: &Service, cluster: &DataSnapshot) -> Vec<DataUse> {
+    let Some(spec) = &deployed.spec else { return Vec::new() };
+    let Some(volumes) = cluster.image_volumes.get(spec.name()) else { return Vec::new() };
+    if !spec.is_of_project() || spec.is_job() || spec.binds_image_volumes() {
+        return Vec::new();
+    }
+
+    // The tasks of a global service have the slot 0.
+    let first_slot = u64::from(!matches!(spec.mode, Some(Mode::Global(_))));
+    let owner = VolumeOwner::new(spec.name(), first_slot, &deployed.id);
+    let image = cluster.image_of(spec.name());
+
+    let paths = volumes.keys().filter(|path| image.is_some_and(|image| image.declares(path)));
+    let use_at = |path: &String| DataUse {
+        service: spec.name().to_owned(),
+        target: normalized(Path::new(path)),
+        kind: Kind::ImageVolume.into(),
+        location: owner.volume_at(path),
+        subpath: None,
+    };
+    paths.map(use_at).collect()
+}
+
+/// Whether a spec still has a volume of its own image at the path of a use. An unknown image is taken to declare the path.
+fn is_kept(old: &DataUse, spec: &ServiceSpec, facts: &DataFacts) -> bool {
+    let mut mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
+    let Some(mount) = mounts.find(|mount| Path::new(&mount.target) == Path::new(&old.target))
+    else {
+        return facts.images.get(spec.name()).is_none_or(|image| image.declares(&old.target));
+    };
+
+    let volume = mount.first_volume();
+    is_generated_name(volume)
+        || VolumeOwner::of_volume(volume).is_some_and(|owner| owner.service == old.service)
+}
+
+fn judged(old: &DataUse, facts: &DataFacts) -> Finding {
+    let DataUse { service, target, location, .. } = old;
+    let statement = format!(
+        "{target} no longer has its data, which stays behind in the volumes that the image has \
+         given to the tasks, such as {location}"
+    );
+    let remedy = format!(
+        "to use that data, deploy an image with `VOLUME {target}`, and mount nothing there"
+    );
+
+    let finding = FindingCode::DataLeftBehind.of_service(service, statement).with_remedy(remedy);
+    if facts.leaving_services.contains(service) { finding } else { finding.as_harm() }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{
+        swarm::ImagePaths,
+        wire::{ContainerSpec, GlobalService, Mount, ReplicatedService, task_spec::Runtime},
+    };
+
+    use super::*;
+    use crate::data::record_after_removal;
+
+    const DB: &str = "shop_db";
+
+    fn database(mode: Mode, mounts: Vec<Mount>) -> ServiceSpec {
+        let container = ContainerSpec { mounts, ..Default::default() };
+
+        let mut spec = ServiceSpec { mode: Some(mode), ..Default::default() };
+        spec.annotations.get_or_insert_default().name = DB.into();
+        spec.task.get_or_insert_default().runtime = Some(Runtime::Container(container));
+        spec.edit_facts(|facts| facts.project = "shop".into());
+        spec
+    }
+
+    /// Counts the losses while the service is deployed with a volume of its image at `/data`, and after its removal.
+    fn losses(mode: Mode, mounts: Vec<Mount>, facts: &DataFacts) -> [usize; 2] {
+        let spec = Some(database(mode, Vec::new()));
+        let deployed = Service { id: "x7k".into(), spec, ..Default::default() };
+        let running = Running::from([(DB.to_owned(), deployed)]);
+
+        let mut cluster = DataSnapshot::default();
+        cluster.images.insert(DB.into(), ImagePaths { paths: vec!["/data".into()] });
+        cluster.image_volumes.insert(DB.into(), [("/data".to_owned(), "any".to_owned())].into());
+
+        let record = record_after_removal(&running, &cluster).unwrap();
+        let removed = DataSnapshot { record, ..Default::default() };
+        let wanted = database(mode, mounts);
+        [
+            left_behind(&[&wanted], facts, &running, &cluster).len(),
+            left_behind(&[&wanted], facts, &Running::new(), &removed).len(),
+        ]
+    }
+
+    #[test]
+    fn another_mount_or_an_image_without_the_volume_leaves_data_behind() {
+        let unknown_image = DataFacts::default();
+        let images = [(DB.to_owned(), ImagePaths::default())].into();
+        let without_volume = DataFacts { images, ..Default::default() };
+        let mounting = |volume: &str| vec![Mount::of_project_volume("shop", volume, "/data")];
+        let own = VolumeOwner::new(DB, 0, "x7k").volume_at("/data");
+
+        let replicas = Mode::Replicated(ReplicatedService { replicas: 2 });
+        for mode in [replicas, Mode::Global(GlobalService {})] {
+            assert_eq!(losses(mode, mounting("shop_rows"), &unknown_image), [1, 1]);
+            assert_eq!(losses(mode, Vec::new(), &without_volume), [1, 1]);
+            assert_eq!(losses(mode, Vec::new(), &unknown_image), [0, 0]);
+            assert_eq!(losses(mode, mounting(&own), &without_volume), [0, 0]);
+        }
+    }
+}
