@@ -149,6 +149,16 @@ impl EngineVolumes {
         Ok(states.max().unwrap_or_default())
     }
 
+    /// Gives each directly mounted path the identity of the folder that is recorded for it, or an empty one.
+    pub fn add_recorded_identities(&self, paths: &mut [ProjectPath]) {
+        let places = FolderPlaces::load(self.node.state_folder());
+
+        for asked in paths {
+            let identity = places.identity(Path::new(&asked.path)).unwrap_or_default();
+            identity.clone_into(&mut asked.identity);
+        }
+    }
+
     /// Lets tasks start on whatever a directly mounted path has now.
     pub async fn accept_folder(&self, accepted: &ProjectPath) -> Result<(), StorageError> {
         let found = look_at_all(accepted).await?;

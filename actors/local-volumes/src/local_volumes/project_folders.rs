@@ -34,13 +34,13 @@ const REQUIRED_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 const PATHS_MAX: usize = 2_000;
 
 impl VolumeCalls {
-    /// Returns the states of directly mounted paths, which are listed by the IDs of their nodes. Those of a node that does not
-    /// answer are left out.
+    /// Returns the states and the recorded identities of directly mounted paths, which are listed by the IDs of their nodes.
+    /// Those of a node that does not answer are left out.
     pub async fn find_folder_states(
         &self,
         project: &str,
         paths_by_node: BTreeMap<String, BTreeSet<String>>,
-    ) -> BTreeMap<String, FolderState> {
+    ) -> BTreeMap<String, (FolderState, String)> {
         let view = self.store.view();
         let calls = self.nodes();
 
@@ -56,14 +56,17 @@ impl VolumeCalls {
         });
 
         let answers = join_all(asked).await.into_iter().flatten().flatten();
-        let mut states =
-            BTreeMap::from_iter(answers.map(|found| (found.path.clone(), found.state())));
+        let mut states = BTreeMap::from_iter(
+            answers.map(|found| (found.path.clone(), (found.state(), found.identity))),
+        );
 
         // A node that was away during a move does not know of it yet.
         for (moved, state) in originals::due_states(&view) {
             let asked = paths_by_node.get(&moved.node_id).into_iter().flatten();
             states.extend(
-                asked.filter(|path| moved.provides(path)).map(|path| (path.clone(), state)),
+                asked
+                    .filter(|path| moved.provides(path))
+                    .map(|path| (path.clone(), (state, String::new()))),
             );
         }
         states

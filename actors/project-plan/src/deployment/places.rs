@@ -15,6 +15,7 @@ use super::{PreparedDeployment, mounts::replace_bind_mounts, specs, specs_mut};
 use crate::{
     DeployedProject,
     mounts::moves::{PathChanges, expects_data_in, record_checked_places, record_folder},
+    mounts::renamed::follow_renamed_folders,
     mounts::superseded::check_no_superseded_path,
 };
 
@@ -93,10 +94,14 @@ fn check_paths(
     record: &mut ProjectRecord,
     changes: &mut PathChanges,
 ) -> Result<(), String> {
+    let planned = Vec::from_iter(specs(&request.services));
+    if let Some(answers) = &request.answers {
+        follow_renamed_folders(record, &planned, answers, changes);
+    }
+
     changes.apply_node_reports(&folder_states(request), record, checkout);
     changes.refuse_paths_of_other_checkouts(&request.project, record, checkout);
 
-    let planned = Vec::from_iter(specs(&request.services));
     check_no_superseded_path(&request.project, record, &folder_states(request), &planned)?;
     changes.check(|path| planned.iter().any(|spec| expects_data_in(spec, path)))?;
     changes.check_moves(&planned)?;

@@ -18,6 +18,7 @@ mod nested;
 mod node_needs;
 mod parts;
 mod path_warnings;
+pub(crate) mod renamed;
 mod replacement;
 mod rewrite;
 mod sources;

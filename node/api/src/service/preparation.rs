@@ -102,7 +102,8 @@ async fn ask_nodes(
     }
 
     let calls = volumes.calls().await?;
-    for (path, state) in calls.find_folder_states(&request.project, folders).await {
+    for (path, (state, identity)) in calls.find_folder_states(&request.project, folders).await {
+        answers.folder_identities.insert(path.clone(), identity);
         answers.folder_states.insert(path, state.into());
     }
 

@@ -122,6 +122,13 @@ impl FolderPlaces {
         self.0.get(path)?.replaced_at
     }
 
+    /// Returns what identifies the recorded folder with files at a path. Without a time of birth nothing does, because
+    /// file systems reuse an inode at once.
+    pub(crate) fn identity(&self, path: &Path) -> Option<&str> {
+        let FolderFacts { identity, has_files } = &self.0.get(path)?.facts;
+        (*has_files && !identity.ends_with("-0")).then_some(identity.as_str())
+    }
+
     /// Compares what is at a path with its record.
     pub(crate) fn state(&self, path: &Path, found: Option<&FolderFacts>) -> FolderState {
         let Some(FolderPlace { facts: last, .. }) = self.0.get(path) else {

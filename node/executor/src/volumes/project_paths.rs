@@ -73,7 +73,7 @@ impl NodeVolumes {
     ) -> Result<Vec<LocalVolume>, StorageError> {
         let containers = self.engine()?;
 
-        let mut listed = Vec::new();
+        let mut answered = Vec::new();
         for mut asked in paths {
             // The tasks wait for a disk that is absent, so its folders are not lost.
             let has_disk = containers.check_disk(asked.path.clone().into()).await.is_ok();
@@ -88,7 +88,14 @@ impl NodeVolumes {
 
             asked.set_state(state);
             asked.is_special = is_special(&asked.path).await;
+            answered.push(asked);
+        }
 
+        // The record now includes the paths to which folders have moved.
+        containers.add_recorded_identities(&mut answered);
+
+        let mut listed = Vec::new();
+        for asked in answered {
             let name = asked.name();
             listed.push(LocalVolume {
                 name,
