@@ -35,10 +35,17 @@ fn folder_that_has_moved_away_and_back_has_the_newest_data_at_its_path() {
 
     machine.run(&format!("volume move {volume} --to m1"));
     machine.shell("db", "printf +back >>/data/table");
+
+    // The first change after the return reaches the container.
+    machine.write_services(
+        "db: {<<: *quick, network_mode: none, volumes: [./data:/data], environment: [WORD=changed]}",
+    );
+    machine.run("up");
+    machine.shell("db", "printf +$WORD >>/data/table");
     machine.run("down");
 
     // Compose would mount this file.
-    assert_eq!(fs::read_to_string(&table).expect("the data"), "rows+away+back");
+    assert_eq!(fs::read_to_string(&table).expect("the data"), "rows+away+back+changed");
 }
 
 #[test]

@@ -25,7 +25,10 @@ pub(super) fn rewrite(
     service.edit_all_specs(change);
 
     // The scheduler assumes that the tasks of one version have the same constraints.
-    service.spec_version = Some(service.meta.version);
+    //
+    // A service that this transaction has written already has the version of this transaction. The next update gives that
+    // version to its spec, and would then take the present tasks for its own.
+    service.spec_version = Some(service.meta.version.min(tx.index()));
     service.mark_current_stable();
     tx.update(service)?;
 
