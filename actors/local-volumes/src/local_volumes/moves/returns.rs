@@ -8,7 +8,10 @@ use crate::{
     control::Error,
     local_volumes::{
         VolumeCalls,
-        logic::{originals, relocation::returnable},
+        logic::{
+            originals,
+            relocation::{check_no_rollout, returnable},
+        },
     },
 };
 
@@ -69,6 +72,11 @@ impl VolumeCalls {
         };
         if !originals::can_take_steps(&view, target) {
             return Ok(Some("the swarmd of that node is too old".to_owned()));
+        }
+
+        // The commit checks this too, but only after the tasks have stopped and the data has been copied.
+        if let Some(path) = &original.path {
+            check_no_rollout(&view, &path.project)?;
         }
 
         let asked = FolderOriginal { due: Step::Supersede.into(), ..original };

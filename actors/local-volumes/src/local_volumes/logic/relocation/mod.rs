@@ -7,6 +7,8 @@ mod services;
 
 pub(crate) use self::{
     lost_node::{PinChange, TargetKind},
-    moved_group::{GroupMove, check_movable, check_services_can_leave, movable_paths},
+    moved_group::{
+        GroupMove, check_movable, check_no_rollout, check_services_can_leave, movable_paths,
+    },
     returning::{commit_return, returnable},
 };

@@ -9,18 +9,14 @@ use project_plan::facts::{follow_returns, record_return};
 use prost_types::Timestamp;
 use protocol::{
     objects::Service,
-    swarm::{CopyRecord, FolderOriginal, Stack, VolumeBinding, VolumeMove, folder_original::Step},
+    swarm::{CopyRecord, FolderOriginal, VolumeBinding, VolumeMove, folder_original::Step},
     wire::Mount,
 };
 use rand::RngCore;
 use rollout::NAMESPACE_LABEL;
 
-use super::services::rewrite;
-use crate::{
-    control::Error,
-    local_volumes::logic::{originals, refused},
-    stacks::logic::revisions,
-};
+use super::{moved_group::check_no_rollout, services::rewrite};
+use crate::{control::Error, local_volumes::logic::originals};
 
 /// Returns the original whose path a volume can take on `target`, as far as the store knows. All users of the volume must
 /// belong to its project, and share the copy on `source`.
@@ -61,11 +57,7 @@ pub(crate) fn commit_return(
     let volume = original.volume.clone();
     let path = original.path.clone().unwrap_or_default();
     let project = &path.project;
-    if tx.state::<Stack>(project).is_some_and(|stack| revisions::in_progress(&stack).is_some()) {
-        return Err(refused(format!(
-            "project {project} is being deployed: wait for that, and try again"
-        )));
-    }
+    check_no_rollout(tx, project)?;
 
     let users = users_of(tx, &volume);
     let names = Vec::from_iter(users.iter().map(|user| user.name().to_owned()));
