@@ -9,14 +9,14 @@ use actors_state::store::View;
 use protocol::{
     objects::Node,
     remedy::{self, RemedyCommand},
-    swarm::{CopyFault, CopyRecord, copy_expectation::Phase},
+    swarm::{CopyFault, CopyRecord, FolderOriginal, copy_expectation::Phase},
     wire::{node_spec::Availability, node_status::State},
 };
 
 use super::{
     MAIN, VolumeHome, awaited_nodes, binding,
     copies::{self, CopyAge},
-    of_volume, record, users_on,
+    key, of_volume, record, users_on,
 };
 pub use crate::node_remedies::node_argument;
 use crate::node_remedies::removal;
@@ -184,6 +184,7 @@ pub fn describe_fault(view: &View, home: &VolumeHome, fault: CopyFault) -> Strin
         }
         CopyFault::Superseded => {
             if remedies.is_empty() {
+                remedies.extend(for_returned_folder(view, volume));
                 remedies.append(&mut unmarkable);
                 remedies.push("start or join the node that has the newer copy".to_owned());
                 remedies.push(restore_over(view, home));
@@ -200,6 +201,19 @@ pub fn describe_fault(view: &View, home: &VolumeHome, fault: CopyFault) -> Strin
         }
     };
     format!("{problem}; {}", one_of(&remedies))
+}
+
+/// Returns the remedy for the volume of a moved folder that has taken its path again. Restored managers may not know that,
+/// and no node lists the folder as a copy. The command refuses a folder that is older than the volume.
+fn for_returned_folder(view: &View, volume: &str) -> Option<String> {
+    let prefix = key(volume, "");
+    let (state_key, _) = view.states::<FolderOriginal>(&prefix).next()?;
+    let original: FolderOriginal = view.state(state_key)?;
+
+    Some(format!(
+        "if the data has moved back to {}, run `swarmctl up --reset-mounts` in its project folder",
+        original.old_path()
+    ))
 }
 
 /// Whether `home` was meant to begin empty, while other users have the main copy on another node.

@@ -27,8 +27,10 @@ pub fn check_no_superseded_path(
             return Err(format!(
                 "nothing was deployed, because the data of {key} has moved from {} into volume \
                  {volume}: deploy without --reset-mounts, and move that volume back if it should \
-                 run here; to give up all that was written since the move, run {}",
+                 run here; if restored managers do not know that move, run {}; to give up all that \
+                 was written since the move, run {}",
                 place.path,
+                remedy::use_volume(&volume, "NODE"),
                 remedy::use_volume(&volume, &place.node_id)
             ));
         }
