@@ -95,6 +95,8 @@ impl PathChanges {
             }
             changes.classify_path(key, place, &history, checkout, origin);
         }
+
+        changes.empty_paths.extend(empty_inner_paths(record, checkout));
         changes
     }
 
