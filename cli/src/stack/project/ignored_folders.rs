@@ -67,7 +67,7 @@ pub(super) fn check(
             if !is_deleted_by_user && !is_loss_accepted {
                 return Err(Error::Failed(format!(
                     "nothing was deployed, because Git ignores ./{key}, and {service} would lose \
-                     what another checkout has had there: copy it into this project \
+                     what another checkout has had there: copy or build it in this project \
                      folder, or add --leave-data {service}"
                 )));
             }
@@ -156,7 +156,11 @@ fn ignored_in(source: &Path) -> Vec<PathBuf> {
     let folders = tracked.iter().filter(|path| path.is_dir());
     for entry in folders.flat_map(|folder| folder.read_dir()).flatten().flatten() {
         let path = entry.path();
-        if !tracked.contains(&path) && has_files_of_user(&entry) {
+        // The next build renames a bundle, so only a folder around it can be recorded.
+        let is_bundle =
+            path.is_file() && leftovers::is_bundle(&entry.file_name().to_string_lossy());
+
+        if !tracked.contains(&path) && !is_bundle && has_files_of_user(&entry) {
             ignored.push(path);
         }
     }
@@ -182,8 +186,8 @@ fn has_files_of_user(entry: &DirEntry) -> bool {
     entries.flatten().any(|inner| has_files_of_user(&inner))
 }
 
-/// Returns a source and the folders and files in it that Git does not ignore, without links and hidden folders. Returns none
-/// outside a repository, or for a huge source.
+/// Returns a source and the folders and files in it that Git does not ignore, without links and the hidden folders of tools.
+/// Returns none outside a repository, or for a huge source.
 fn tracked_paths(source: &Path) -> BTreeSet<PathBuf> {
     if origin::repository(source).is_none() {
         return BTreeSet::new();
@@ -192,10 +196,10 @@ fn tracked_paths(source: &Path) -> BTreeSet<PathBuf> {
     let mut builder = WalkBuilder::new(source);
     builder.ignore(false).git_global(false).hidden(false).filter_entry(|entry| {
         let is_folder = entry.file_type().is_some_and(|kind| kind.is_dir());
-        let is_hidden = entry.file_name().to_string_lossy().starts_with('.');
-        let is_hidden_folder = is_folder && is_hidden && entry.depth() > 0;
+        let name = entry.file_name().to_string_lossy();
+        let is_hidden_folder = is_folder && name.starts_with('.') && entry.depth() > 0;
 
-        !is_hidden_folder
+        !is_hidden_folder || !leftovers::is_folder(&name)
     });
 
     let mut paths = BTreeSet::from([source.to_owned()]);
@@ -239,6 +243,21 @@ mod tests {
             ["media/a", "pages/a", "empty/.gitkeep", "__pycache__/a", "logs/a", "var/app.log"];
 
         assert_eq!(ignored_names(patterns, &files), ["media"]);
+    }
+
+    #[test]
+    fn ignored_results_of_builds_count() {
+        let patterns = "dist\nvendor\n.next\n.idea\n";
+        let files = ["dist/app.3f2a.js", "vendor/autoload.php", ".next/BUILD_ID", ".idea/name"];
+
+        assert_eq!(ignored_names(patterns, &files), [".next", "dist", "vendor"]);
+    }
+
+    #[test]
+    fn single_bundle_and_tracked_hidden_folder_do_not_count() {
+        let files = ["js/app.3f2a.js", ".well-known/security.txt"];
+
+        assert!(ignored_names("*.js\n", &files).is_empty());
     }
 
     #[test]

@@ -1,9 +1,12 @@
-//! Tells what editors, builds and test runs leave in a checkout from the files of its user. Git ignores both kinds, but a
-//! clone that lacks only leftovers has lost nothing.
+//! Tells what editors, builds and test runs leave in a checkout from the files that a service needs. Git ignores both
+//! kinds, but a clone that lacks only leftovers has lost nothing.
 
-/// Tools fill these folders again by themselves.
-const FOLDERS: &str = "__pycache__ bower_components build cache coverage dist htmlcov log logs node_modules obj \
-    target temp tmp vendor venv";
+/// Folders of caches, logs and reports. The result of a build, such as `dist` or `vendor`, is no leftover: a service runs
+/// it, and cannot build it again in a read-only mount.
+const FOLDERS: &str = "__pycache__ cache coverage htmlcov log logs obj temp tmp";
+
+/// Services run or serve what is in these hidden folders. All others belong to tools.
+const HIDDEN_RESULTS: [&str; 4] = [".next", ".output", ".venv", ".well-known"];
 
 /// The extensions of compiled files, logs, and the copies that editors make.
 const EXTENSIONS: &str = "a bak cache class egg-info iml log map o orig out pid pyc pyo rej swo swp tmp \
@@ -17,7 +20,11 @@ const HIDDEN_SETTINGS: [&str; 3] = [".env", ".htaccess", ".htpasswd"];
 
 /// Whether a folder with this name is a leftover.
 pub(super) fn is_folder(name: &str) -> bool {
-    name.starts_with('.') || is_listed(name, FOLDERS) || has_listed_extension(name)
+    if name.starts_with('.') {
+        return !HIDDEN_RESULTS.contains(&name);
+    }
+
+    is_listed(name, FOLDERS) || has_listed_extension(name)
 }
 
 /// Whether a file with this name is a leftover.
@@ -34,13 +41,12 @@ pub(super) fn is_file(name: &str) -> bool {
     is_of_editor
         || is_rotated_log
         || is_override
-        || is_bundle(name)
         || FILES.contains(&name)
         || has_listed_extension(name)
 }
 
 /// Whether a name is like `app.3f2a.js`. The next build has another checksum in it.
-fn is_bundle(name: &str) -> bool {
+pub(super) fn is_bundle(name: &str) -> bool {
     let Some((stem, "js" | "css")) = name.rsplit_once('.') else { return false };
     stem.contains(|letter: char| letter.is_ascii_digit())
 }
@@ -59,7 +65,7 @@ mod tests {
 
     #[test]
     fn files_of_editors_and_builds_are_leftovers() {
-        for name in [".DS_Store", "app.pyc", "error.log", "error.log.1", "page~", "app.3f2a.js"] {
+        for name in [".DS_Store", "app.pyc", "error.log", "error.log.1", "page~"] {
             assert!(is_file(name), "{name}");
         }
     }
