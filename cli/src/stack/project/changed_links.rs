@@ -3,7 +3,7 @@
 //! A container mounts the target without links, so another target needs a new container. These commands promise to keep the
 //! container and its own files.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use compose::lacks_files;
 use protocol::{swarm::CommandRequest, wire::Service};
@@ -83,8 +83,7 @@ async fn changed_links(
             continue;
         }
 
-        let Ok(target) = folder.join(key).canonicalize() else { continue };
-        if target != Path::new(&place.path) && !lacks_files(&target) {
+        if let Some(target) = other_target(&folder.join(key), Path::new(&place.path)) {
             let refusal = format!(
                 "nothing was changed, because {key} now leads to {}, and its services still have \
                  {}: to replace their containers by ones with the new target, run `swarmctl up` in {}",
@@ -96,4 +95,37 @@ async fn changed_links(
         }
     }
     Ok(links)
+}
+
+/// Returns the target of a link, if that has files and the `mounted` path does not lead there.
+fn other_target(link: &Path, mounted: &Path) -> Option<PathBuf> {
+    let target = link.canonicalize().ok()?;
+    // After a move to another disk, the mounted path may itself be a link to the target.
+    let is_mounted = mounted.canonicalize().is_ok_and(|resolved| resolved == target);
+
+    (!is_mounted && !lacks_files(&target)).then_some(target)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::symlink};
+
+    use super::*;
+
+    #[test]
+    fn link_has_changed_only_if_the_mounted_path_leads_elsewhere() {
+        let folder = tempfile::tempdir().unwrap();
+        let link = folder.path().join("data");
+        let mounted = folder.path().join("disk1");
+        let target = folder.path().join("disk2");
+        fs::create_dir(&target).unwrap();
+        fs::write(target.join("table"), "rows").unwrap();
+        symlink(&target, &link).unwrap();
+
+        assert_eq!(other_target(&link, &mounted), Some(target.canonicalize().unwrap()));
+
+        symlink(&target, &mounted).unwrap();
+
+        assert_eq!(other_target(&link, &mounted), None);
+    }
 }
