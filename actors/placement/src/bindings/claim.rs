@@ -19,7 +19,7 @@ use protocol::{
 };
 
 use super::{
-    MAIN, SHARERS_MAX, UsedVolume, VolumeUser, binding, copies, hook_volumes,
+    MAIN, SHARERS_MAX, UsedVolume, VolumeUser, binding, copies, global_runs, hook_volumes,
     pinned::pinned_service,
     project_paths, record,
     remedies::{self, node_argument},
@@ -76,16 +76,18 @@ pub fn claim(view: &View, task: &Task) -> Claim {
         Continue(home) => home,
         Break(wait) => return wait,
     };
+    let global_copies = copies_of_global_service(view, task);
     let Some(user) = VolumeUser::of(view, task) else {
         return match hook_home {
             Some(HookHome { home, is_required: true }) => Claim::Require(home),
             Some(HookHome { home, is_required: false }) => Claim::Prefer(vec![home]),
+            None if !global_copies.is_empty() => Claim::Prefer(global_copies),
             None => prefer_node_of_first_hook(view, task),
         };
     };
 
     let is_required = user.is_required || hook_home.as_ref().is_some_and(|hook| hook.is_required);
-    let mut homes = RankedHomes::default();
+    let mut homes = RankedHomes { fallbacks: global_copies, ..Default::default() };
     homes.own.extend(hook_home.map(|hook| hook.home));
     for volume in &user.volumes {
         if let Break(wait) = homes.add(view, task, &user, volume) {
@@ -109,6 +111,19 @@ pub fn claim(view: &View, task: &Task) -> Claim {
     let preferred =
         with_data.into_iter().chain(homes.fallbacks).chain(home_of_project(view, task, &user));
     Claim::Prefer(preferred.collect())
+}
+
+/// For a one-off run of a global service, returns the copies that the service has on its nodes.
+fn copies_of_global_service(view: &View, task: &Task) -> Vec<VolumeHome> {
+    let Some(run) = view.service(&task.service_id) else { return Vec::new() };
+
+    let mut homes = Vec::new();
+    for mount in task.spec.binding_mounts() {
+        for node_id in global_runs::nodes_with_copy(view, run, &mount.source) {
+            homes.push(VolumeHome { volume: mount.source.clone(), node_id });
+        }
+    }
+    homes
 }
 
 /// Where the volumes are that a `pre_start` hook shares with its service.

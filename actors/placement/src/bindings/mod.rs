@@ -10,6 +10,7 @@ mod changes;
 mod claim;
 pub mod copies;
 mod external_volumes;
+mod global_runs;
 pub mod hook_volumes;
 pub mod image_volumes;
 mod keeping;

@@ -17,7 +17,7 @@ use protocol::{
     wire::{Annotations, Mount, TaskSpec, service_spec::Mode},
 };
 
-use super::{MAIN, binding, image_volumes, record};
+use super::{MAIN, binding, global_runs, image_volumes, record};
 use crate::succession::is_required_by_default;
 
 /// The slot that gets the main copy of a volume which the replicas of a service do not share.
@@ -88,6 +88,9 @@ impl VolumeUser {
         }
 
         let mut volumes = local_volumes(view, service, spec, annotations, slot);
+        volumes
+            .retain(|volume| global_runs::nodes_with_copy(view, service, &volume.name).is_empty());
+
         let of_image = image_volumes::bound(view, service, spec, slot);
         let keeps_by_spec = !of_image.is_empty() && spec.instructions().keeps_image_volumes();
         for volume in of_image {

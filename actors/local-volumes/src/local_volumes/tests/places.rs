@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use actors_placement::bindings::{
-    Claim, VolumeHome,
+    Claim, VolumeHome, VolumeUser,
     admission::{self, FoundCopies},
     claim, copies,
     unfinished_restores::{describe_wait, volume_key},
@@ -111,6 +111,45 @@ fn run_gets_the_copy_of_its_service_and_not_the_main_one() {
     let run = add_user(&mut tx, "run", &[DATA], &[], make_run_of_db);
 
     assert_eq!(claim_of_first_task(&tx, &run), requires_data_on("b"));
+}
+
+/// Returns a store with a run of `db`, whose volume the search has found on `a` and `b`. `change` completes `db`.
+fn run_with_two_copies(change: impl FnOnce(&mut Service)) -> (Transaction, Arc<Service>) {
+    let mut tx = cluster();
+    let mut db = Service::clone(tx.service_named("db").unwrap());
+    change(&mut db);
+    tx.update(db).unwrap();
+    let run = add_user(&mut tx, "run", &[DATA], &[], make_run_of_db);
+
+    let found_node_ids = vec!["a".to_owned(), "b".to_owned()];
+    tx.put_state(DATA, &VolumeRecord { found_node_ids, ..Default::default() }).unwrap();
+    let next_index = tx.index() + 1;
+
+    (Transaction::begin(&tx.seal(next_index, NOW).view), run)
+}
+
+#[test]
+fn run_of_a_global_service_takes_any_of_its_copies_without_a_binding() {
+    let (tx, run) = run_with_two_copies(make_global_in_project);
+
+    let copies = ["a", "b"].map(|node| VolumeHome { volume: DATA.into(), node_id: node.into() });
+    assert_eq!(claim_of_first_task(&tx, &run), Claim::Prefer(copies.to_vec()));
+    assert!(VolumeUser::named(&tx, "run").is_none());
+}
+
+#[test]
+fn run_of_a_global_service_takes_the_copy_that_an_admin_has_chosen() {
+    let (mut tx, run) = run_with_two_copies(make_global_in_project);
+    bind(&mut tx, DATA, MAIN, "b");
+
+    assert_eq!(claim_of_first_task(&tx, &run), requires_data_on("b"));
+}
+
+#[test]
+fn run_of_a_replicated_service_waits_for_the_choice_of_a_copy() {
+    let (tx, run) = run_with_two_copies(unchanged);
+
+    assert!(matches!(claim_of_first_task(&tx, &run), Claim::Wait(_)));
 }
 
 #[test]
