@@ -107,7 +107,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::data::record_after_removal;
+    use crate::data::{plan_data, record_after_removal};
 
     const DB: &str = "shop_db";
 
@@ -121,7 +121,7 @@ mod tests {
         spec
     }
 
-    /// Counts the losses while the service is deployed with a volume of its image at `/data`, and after its removal.
+    /// Counts the losses that stop a plan while the service is deployed with a volume of its image at `/data`, and after its removal.
     fn losses(mode: Mode, mounts: Vec<Mount>, facts: &DataFacts) -> [usize; 2] {
         let spec = Some(database(mode, Vec::new()));
         let deployed = Service { id: "x7k".into(), spec, ..Default::default() };
@@ -134,10 +134,14 @@ mod tests {
         let record = record_after_removal(&running, &cluster).unwrap();
         let removed = DataSnapshot { record, ..Default::default() };
         let wanted = database(mode, mounts);
-        [
-            left_behind(&[&wanted], facts, &running, &cluster).len(),
-            left_behind(&[&wanted], facts, &Running::new(), &removed).len(),
-        ]
+        let count = |running: &Running, cluster: &DataSnapshot| {
+            let findings = plan_data(&[&wanted], &[], facts, running, cluster).findings;
+            let is_loss = |finding: &Finding| format!("{finding:?}").contains("given to the tasks");
+
+            findings.iter().filter(|finding| finding.is_harm && is_loss(finding)).count()
+        };
+
+        [count(&running, &cluster), count(&Running::new(), &removed)]
     }
 
     #[test]

@@ -413,7 +413,9 @@ mod tests {
             checkout.found_paths.insert(path.into(), FoundPath::default());
         }
 
-        assert_eq!(empty_inner_paths(&record, &checkout), ["/shop/modules"]);
+        let changes = PathChanges::detect_and_follow(&mut record, &checkout);
+
+        assert_eq!(changes.empty_paths, ["/shop/modules"]);
     }
 
     #[test]

@@ -61,6 +61,11 @@ fn added_volume_causes_no_warning() {
 }
 
 #[test]
+fn trailing_slash_of_a_target_causes_no_warning() {
+    assert_eq!(warnings(&["data:/db"], &["data:/db/"]), "");
+}
+
+#[test]
 fn removed_bind_mount_causes_no_warning() {
     assert_eq!(warnings(&["/src:/code"], &[]), "");
 }
