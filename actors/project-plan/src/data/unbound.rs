@@ -29,7 +29,7 @@ pub(super) fn left_behind(
             None => cluster.record.unbound_uses_of(spec.name()).cloned().collect(),
         };
         let left = uses.iter().filter(|old| !is_kept(old, spec, facts));
-        findings.extend(left.map(|old| judged(old, facts)));
+        findings.extend(left.map(|old| judged(old, spec, facts)));
     }
     findings
 }
@@ -77,7 +77,9 @@ fn is_kept(old: &DataUse, spec: &ServiceSpec, facts: &DataFacts) -> bool {
     let mut mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
     let Some(mount) = mounts.find(|mount| Path::new(&mount.target) == Path::new(&old.target))
     else {
-        return facts.images.get(spec.name()).is_none_or(|image| image.declares(&old.target));
+        let image = facts.images.get(spec.name());
+        let is_declared = image.is_none_or(|image| image.declares(&old.target));
+        return is_declared && !has_new_volumes_in_each_task(spec);
     };
 
     let volume = mount.first_volume();
@@ -85,15 +87,22 @@ fn is_kept(old: &DataUse, spec: &ServiceSpec, facts: &DataFacts) -> bool {
         || VolumeOwner::of_volume(volume).is_some_and(|owner| owner.service == old.service)
 }
 
-fn judged(old: &DataUse, facts: &DataFacts) -> Finding {
+/// Outside a project, the leader goes on keeping the volumes whatever the order is.
+fn has_new_volumes_in_each_task(spec: &ServiceSpec) -> bool {
+    spec.is_of_project() && spec.has_overlapping_tasks()
+}
+
+fn judged(old: &DataUse, spec: &ServiceSpec, facts: &DataFacts) -> Finding {
     let DataUse { service, target, location, .. } = old;
     let statement = format!(
         "{target} no longer has its data, which stays behind in the volumes that the image has \
          given to the tasks, such as {location}"
     );
-    let remedy = format!(
-        "to use that data, deploy an image with `VOLUME {target}`, and mount nothing there"
-    );
+    let remedy = if has_new_volumes_in_each_task(spec) {
+        "to use that data, deploy the service with the order stop-first and no canaries".to_owned()
+    } else {
+        format!("to use that data, deploy an image with `VOLUME {target}`, and mount nothing there")
+    };
 
     let finding = FindingCode::DataLeftBehind.of_service(service, statement).with_remedy(remedy);
     if facts.leaving_services.contains(service) { finding } else { finding.as_harm() }
@@ -103,7 +112,10 @@ fn judged(old: &DataUse, facts: &DataFacts) -> Finding {
 mod tests {
     use protocol::{
         swarm::ImagePaths,
-        wire::{ContainerSpec, GlobalService, Mount, ReplicatedService, task_spec::Runtime},
+        wire::{
+            ContainerSpec, GlobalService, Mount, ReplicatedService, task_spec::Runtime,
+            update_config::UpdateOrder,
+        },
     };
 
     use super::*;
@@ -123,6 +135,10 @@ mod tests {
 
     /// Counts the losses that stop a plan while the service is deployed with a volume of its image at `/data`, and after its removal.
     fn losses(mode: Mode, mounts: Vec<Mount>, facts: &DataFacts) -> [usize; 2] {
+        losses_with(mode, &database(mode, mounts), facts)
+    }
+
+    fn losses_with(mode: Mode, wanted: &ServiceSpec, facts: &DataFacts) -> [usize; 2] {
         let spec = Some(database(mode, Vec::new()));
         let deployed = Service { id: "x7k".into(), spec, ..Default::default() };
         let running = Running::from([(DB.to_owned(), deployed)]);
@@ -133,15 +149,23 @@ mod tests {
 
         let record = record_after_removal(&running, &cluster).unwrap();
         let removed = DataSnapshot { record, ..Default::default() };
-        let wanted = database(mode, mounts);
         let count = |running: &Running, cluster: &DataSnapshot| {
-            let findings = plan_data(&[&wanted], &[], facts, running, cluster).findings;
+            let findings = plan_data(&[wanted], &[], facts, running, cluster).findings;
             let is_loss = |finding: &Finding| format!("{finding:?}").contains("given to the tasks");
 
             findings.iter().filter(|finding| finding.is_harm && is_loss(finding)).count()
         };
 
         [count(&running, &cluster), count(&Running::new(), &removed)]
+    }
+
+    #[test]
+    fn overlapping_tasks_leave_data_behind() {
+        let replicas = Mode::Replicated(ReplicatedService { replicas: 2 });
+        let mut wanted = database(replicas, Vec::new());
+        wanted.update.get_or_insert_default().set_order(UpdateOrder::StartFirst);
+
+        assert_eq!(losses_with(replicas, &wanted, &DataFacts::default()), [1, 1]);
     }
 
     #[test]

@@ -104,8 +104,8 @@ impl<'p> AnonymousPaths<'p> {
         accept::check(&Vec::from_iter(harms), &acceptance.harms.codes)
     }
 
-    /// Returns what the images of a prepared stack declare. Where the `assumed` volumes or `volumes_from` depend on that
-    /// and this machine cannot tell, a node is asked.
+    /// Returns what the images of a prepared stack declare. Where the `assumed` volumes, `volumes_from` or canaries depend
+    /// on that and this machine cannot tell, a node is asked.
     pub(super) async fn images(
         &self,
         client: &Client,
@@ -121,7 +121,8 @@ impl<'p> AnonymousPaths<'p> {
         for (written, assigned) in self.written.iter().zip(&assumed.services) {
             let name = written.spec.name();
             let mut sources = self.written.iter().flat_map(|service| &service.sources);
-            let is_needed = written != assigned || sources.any(|source| source.service == name);
+            let is_shared = sources.any(|source| source.service == name);
+            let is_needed = written != assigned || is_shared || written.spec.uses_canaries();
 
             if let Some(service) = stack.service(name)
                 && is_needed

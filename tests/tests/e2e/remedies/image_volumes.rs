@@ -18,15 +18,17 @@ fn data_in_the_volume_of_an_image_reaches_the_next_task() {
     volume_that_down_has_left_draws_the_next_task(&servers);
 }
 
-/// Replicas that are updated start-first have anonymous volumes, and the last one keeps its own until `up` replaces it.
+/// Replicas that may overlap in an update have anonymous volumes, and the last one keeps its own until `up` replaces it.
 fn anonymous_volume_is_saved_and_imported(servers: &[Machine; 3]) {
     let [operator, _, home] = servers;
-    let replicas = "services: {db: {deploy: {replicas: 2, update_config: {order: start-first}}}}";
+    let replicas = "services: {db: {x-swarm: {allow_overlap: true}, \
+                    deploy: {replicas: 2, update_config: {order: start-first}}}}";
     write_database(operator, "m3", "image: database, network_mode: none");
     operator.write("replicas.yml", replicas);
     operator.run("-f compose.yml -f replicas.yml up --resolve-image never");
 
     operator.run("service scale shop_db=1");
+    operator.run("service update shop_db --allow-overlap=false");
     await_containers(&operator.manager, &home.engine, "shop_db", 1);
     in_database(servers, "printf row >/state/rows");
 

@@ -112,11 +112,13 @@ impl DeployedService {
 
 /// Whether a service is a single replica, and has no setting that accepts empty volumes or overlapping tasks.
 fn needs_its_data(spec: &ServiceSpec) -> bool {
-    let is_required_by_default = true;
-    let is_exclusive =
-        Writer::of_service(spec).is_some_and(|writer| writer.is_exclusive(is_required_by_default));
+    is_exclusive(spec) && spec.replicas_max().is_some_and(|replicas| replicas <= 1)
+}
 
-    is_exclusive && spec.replicas_max().is_some_and(|replicas| replicas <= 1)
+/// Whether a service has neither `sticky: prefer` nor `allow_overlap`.
+fn is_exclusive(spec: &ServiceSpec) -> bool {
+    let is_required_by_default = true;
+    Writer::of_service(spec).is_some_and(|writer| writer.is_exclusive(is_required_by_default))
 }
 
 fn keeps_volumes(spec: &ServiceSpec) -> bool {
@@ -138,8 +140,8 @@ pub(super) fn unmounted<'p>(spec: &ServiceSpec, paths: &'p [String]) -> Vec<&'p 
     paths.iter().filter(|path| !task.has_mount_at(path)).collect()
 }
 
-/// Whether a spec asks for start-first, with which each task has new volumes, although the service is a single replica
-/// that must keep its data. A service that is already deployed with such volumes stays so.
+/// Whether a spec asks for start-first, with which each task has new volumes, although no setting of the service
+/// accepts that. A service that is already deployed with such volumes stays so.
 pub(super) fn may_become_stop_first(spec: &ServiceSpec, before: Option<&DeployedService>) -> bool {
     let is_container = !is_host(image(spec.task.as_ref()));
     let starts_first = is_container && !keeps_volumes(spec) && !spec.uses_canaries();
@@ -149,7 +151,7 @@ pub(super) fn may_become_stop_first(spec: &ServiceSpec, before: Option<&Deployed
         keeps_volumes(&before.spec) || had_no_volumes
     });
 
-    starts_first && needs_its_data(spec) && can_change
+    starts_first && !spec.is_job() && is_exclusive(spec) && can_change
 }
 
 /// Lets each task of a service hand the volumes of the image on to the next one.

@@ -126,12 +126,21 @@ fn start_first_does_not_take_the_volumes_from_a_single_replica() {
 }
 
 #[test]
+fn start_first_does_not_take_the_volumes_from_replicas_or_a_global_service() {
+    let global = ServiceSpec { mode: Some(Mode::Global(wire::GlobalService {})), ..start_first(1) };
+
+    assert!(may_become_stop_first(&start_first(3), None));
+    assert!(may_become_stop_first(&start_first(3), Some(&running(spec(3)))));
+    assert!(may_become_stop_first(&global, None));
+}
+
+#[test]
 fn start_first_stays_if_it_is_deployed_or_the_service_is_stateless() {
     let mut cache = start_first(1);
     cache.task.as_mut().unwrap().placement.get_or_insert_default().set_sticky(Sticky::Prefer);
 
     assert!(!may_become_stop_first(&cache, None));
-    assert!(!may_become_stop_first(&start_first(3), None));
+    assert!(!may_become_stop_first(&start_first(3), Some(&running(start_first(3)))));
     assert!(!may_become_stop_first(&start_first(1), Some(&running(start_first(1)))));
 }
 

@@ -16,6 +16,7 @@ use protocol::{
     local_volume::SLOT_SUFFIX,
     swarm::{ImagePaths, ProjectData, Sticky, data_use::Kind},
     wire::{Mount, Service, ServiceSpec, service_spec::Mode},
+    writers::Writer,
 };
 
 use super::normalized;
@@ -73,6 +74,35 @@ pub fn assign(services: &mut [WrittenService], known: KnownVolumes<'_>) -> Vec<F
     }
     if !injected_bug!(ImageVolumesNotShared) {
         findings.extend(sharing::share_image_volumes(services, known));
+    }
+    findings.extend(services.iter().flat_map(|service| lost_with_canaries(&service.spec, known)));
+    findings
+}
+
+/// Names each volume of the image that the canaries of a service would begin to empty in every update. A canary runs beside
+/// the old task, so unlike start-first it cannot be changed into an update that hands the volume on.
+fn lost_with_canaries(spec: &ServiceSpec, known: KnownVolumes<'_>) -> Vec<Finding> {
+    let service = spec.name();
+    let is_required_by_default = true;
+    let needs_its_data =
+        Writer::of_service(spec).is_some_and(|writer| writer.is_exclusive(is_required_by_default));
+    if !spec.uses_canaries() || !needs_its_data {
+        return Vec::new();
+    }
+
+    let mut findings = Vec::new();
+    for path in known.image(service).into_iter().flat_map(|image| &image.paths) {
+        if mount_at(spec, path).is_some() || known.is_new_in_each_task(service, path) {
+            continue;
+        }
+
+        let statement = format!(
+            "{path} is a volume of its image, and with canaries it starts empty in each new task"
+        );
+        let remedy = "to keep its data, remove canary; if it needs none, set allow_overlap: true \
+                      under x-swarm";
+        findings
+            .push(FindingCode::DataLeftBehind.of_service(service, statement).with_remedy(remedy));
     }
     findings
 }
@@ -142,6 +172,15 @@ impl KnownVolumes<'_> {
 
     fn declares(&self, service: &str, path: &str) -> bool {
         self.image(service).is_some_and(|image| image.declares(path))
+    }
+
+    /// Whether a service is deployed with a new volume at a path in each task. An unknown image is taken to declare the path.
+    fn is_new_in_each_task(&self, service: &str, path: &str) -> bool {
+        let deployed = self.running.get(service).and_then(|deployed| deployed.spec.as_ref());
+        let overlaps =
+            deployed.is_some_and(|spec| spec.has_overlapping_tasks() && !spec.is_placeholder());
+
+        overlaps && self.record.images.get(service).is_none_or(|image| image.declares(path))
     }
 
     fn has_single_replica(&self, service: &str) -> bool {

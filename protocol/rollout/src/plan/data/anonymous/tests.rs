@@ -225,3 +225,36 @@ fn removed_global_service_keeps_the_volume_of_its_image_in_either_mode() {
     assert_eq!(volume(&replicated[0]), Some(location));
     assert_eq!(volume(&global[0]), None);
 }
+
+fn with_canaries(mounts: Vec<Mount>) -> ServiceSpec {
+    let mut spec = written("db", mounts).spec;
+    spec.container_mut().unwrap().options.clear();
+    spec.canary.insert("tasks".into(), "1".into());
+    spec
+}
+
+fn losses(wanted: ServiceSpec, running: &Running) -> usize {
+    let images = &BTreeMap::from([("shop_db".to_owned(), ImagePaths { paths: vec![PATH.into()] })]);
+    let record = &ProjectData::default();
+    let mut services = [WrittenService { spec: wanted, ..Default::default() }];
+
+    assign(&mut services, KnownVolumes { project: "shop", record, running, images }).len()
+}
+
+#[test]
+fn new_canaries_must_not_empty_the_volume_of_an_image() {
+    let mut overlapping = with_canaries(Vec::new());
+    overlapping.task.as_mut().unwrap().placement.get_or_insert_default().allow_overlap = true;
+
+    assert_eq!(losses(with_canaries(Vec::new()), &Running::new()), 1);
+    assert_eq!(losses(with_canaries(vec![in_files()]), &Running::new()), 0);
+    assert_eq!(losses(overlapping, &Running::new()), 0);
+}
+
+#[test]
+fn deployed_canaries_stay() {
+    let deployed = Service { spec: Some(with_canaries(Vec::new())), ..Default::default() };
+    let running = Running::from([("shop_db".to_owned(), deployed)]);
+
+    assert_eq!(losses(with_canaries(Vec::new()), &running), 0);
+}
