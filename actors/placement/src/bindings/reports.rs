@@ -50,9 +50,31 @@ pub fn known(view: &View, service: &Service, slot: u64) -> ServiceImages {
         paths: DeclaredVolumes::new(&declared.paths).paths,
         task_index: task.created_index,
     };
+    let is_first_with_volumes = known.images.is_empty();
     add_image(&mut known, image);
+
+    // Nothing is stored while no image has volumes. A rollback must still know that the earlier images lack them.
+    if is_first_with_volumes {
+        let tasks = view.tasks_in_slot(&service.id, slot);
+        let earlier = tasks.filter(|other| other.created_index < task.created_index);
+        for image in earlier.filter_map(|other| image_without_volumes(other)) {
+            add_image(&mut known, image);
+        }
+    }
+
     adopt_volumes(&mut known, slot, declared);
     known
+}
+
+/// Returns the image of a task if the task has reported that it declares no volume.
+fn image_without_volumes(task: &Task) -> Option<ReportedImage> {
+    let container = task.spec.container()?;
+
+    report(task)?.paths.is_empty().then(|| ReportedImage {
+        name: container.image.clone(),
+        paths: Vec::new(),
+        task_index: task.created_index,
+    })
 }
 
 /// Whether a task has reported volumes that the next one can mount. In a project, the spec must have asked for that.

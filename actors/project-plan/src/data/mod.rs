@@ -73,6 +73,8 @@ pub fn plan_data(
     running: &Running,
     cluster: &DataSnapshot,
 ) -> DataPlan {
+    let facts = &with_earlier_images(facts, wanted, cluster);
+
     // Establish where the data is now: correct the stored record by the deployed specs, moved folders and found volumes.
     let mut before = with_deployed(running, cluster);
     moves::record_moves(&mut before, &facts.moved_folders);
@@ -106,6 +108,22 @@ pub fn plan_data(
     origin::check(&mut plan, facts, cluster);
     report_protection(&mut plan, facts, &before, &cluster.project);
     plan
+}
+
+/// Adds what the cluster remembers of the images that the client has not described, as in a rollback.
+fn with_earlier_images(
+    facts: &DataFacts,
+    wanted: &[&ServiceSpec],
+    cluster: &DataSnapshot,
+) -> DataFacts {
+    let mut facts = facts.clone();
+
+    for spec in wanted {
+        if let Some(image) = cluster.earlier_image(spec) {
+            facts.images.entry(spec.name().to_owned()).or_insert_with(|| image.clone());
+        }
+    }
+    facts
 }
 
 /// Warns if `--disposable` has no effect because the project is protected, and if the plan lifts that protection.

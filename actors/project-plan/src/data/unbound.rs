@@ -160,6 +160,25 @@ mod tests {
     }
 
     #[test]
+    fn rollback_to_an_image_without_the_volume_leaves_data_behind() {
+        let mut spec = database(Mode::Replicated(ReplicatedService { replicas: 2 }), Vec::new());
+        let deployed = Service { id: "x7k".into(), spec: Some(spec.clone()), ..Default::default() };
+        let running = Running::from([(DB.to_owned(), deployed)]);
+        spec.container_mut().unwrap().image = "db:1".into();
+
+        let mut cluster = DataSnapshot::default();
+        cluster.images.insert(DB.into(), ImagePaths { paths: vec!["/data".into()] });
+        cluster.image_volumes.insert(DB.into(), [("/data".to_owned(), "any".to_owned())].into());
+        cluster
+            .earlier_images
+            .insert(DB.into(), [("db:1".to_owned(), ImagePaths::default())].into());
+
+        let plan = plan_data(&[&spec], &[], &DataFacts::default(), &running, &cluster);
+
+        assert!(plan.findings.iter().any(|finding| finding.is_harm), "{:?}", plan.findings);
+    }
+
+    #[test]
     fn overlapping_tasks_leave_data_behind() {
         let replicas = Mode::Replicated(ReplicatedService { replicas: 2 });
         let mut wanted = database(replicas, Vec::new());

@@ -122,6 +122,20 @@ fn image_without_volumes_stores_nothing() {
 }
 
 #[test]
+fn image_without_volumes_is_stored_once_a_later_one_has_some() {
+    let mut tx = project(1);
+    set_image(&mut tx, "db:1");
+    run_task(&mut tx, &[]);
+
+    set_image(&mut tx, "db:2");
+    run_task(&mut tx, &[PATH]);
+
+    let stored = tx.state::<ServiceImages>("db").unwrap();
+    let names = Vec::from_iter(stored.images.iter().map(|image| image.name.as_str()));
+    assert_eq!(names, ["db:2", "db:1"]);
+}
+
+#[test]
 fn scaling_up_frees_the_first_replica_from_a_lost_node() {
     let mut tx = project(1);
     let task = run_task(&mut tx, &[PATH]);

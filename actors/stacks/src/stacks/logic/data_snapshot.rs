@@ -56,6 +56,9 @@ pub(super) fn of_service(view: &View, service: &Service) -> DataSnapshot {
     let of_image = view.states::<VolumeBinding>(&format!("{}.", service.name()));
     add_bindings(&mut snapshot, view, of_image.filter_map(|(key, _)| key.split('/').next()));
     add_image(&mut snapshot, view, service);
+    if service.spec.is_of_project() {
+        add_image_volumes(&mut snapshot, view, service);
+    }
     snapshot
 }
 
@@ -143,7 +146,7 @@ fn add_other_projects(snapshot: &mut DataSnapshot, view: &View, origin: &Project
     snapshot.unclaimed_volumes = unclaimed.into_iter().map(str::to_owned).collect();
 }
 
-/// Adds what the image of a service declares, and the slot that has those volumes.
+/// Adds what the images of a service declare, and the slot that has those volumes.
 fn add_image(snapshot: &mut DataSnapshot, view: &View, service: &Service) {
     let name = service.name();
 
@@ -154,6 +157,13 @@ fn add_image(snapshot: &mut DataSnapshot, view: &View, service: &Service) {
     }
     if let Some(image) = declared_paths(view, service) {
         snapshot.images.insert(name.to_owned(), image);
+    }
+
+    let stored: ServiceImages = view.state(service.id.as_str()).unwrap_or_default();
+    let present = service.spec.container().map(|container| &container.image);
+    for image in stored.images.into_iter().filter(|image| Some(&image.name) != present) {
+        let earlier = snapshot.earlier_images.entry(name.to_owned()).or_default();
+        earlier.insert(image.name, ImagePaths { paths: image.paths });
     }
 }
 

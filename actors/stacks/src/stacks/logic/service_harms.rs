@@ -94,7 +94,11 @@ impl ServiceChange<'_> {
             spec.container().is_some_and(|container| !container.mounts.is_empty())
         };
 
-        has_mounts(self.wanted) || deployed.is_some_and(has_mounts)
+        let image = |spec: &ServiceSpec| spec.container().map(|container| container.image.clone());
+        let may_change_image_volumes =
+            deployed.is_some_and(|spec| spec.is_of_project() && image(spec) != image(self.wanted));
+
+        has_mounts(self.wanted) || deployed.is_some_and(has_mounts) || may_change_image_volumes
     }
 
     fn data_findings(&self, view: &View) -> Vec<Finding> {

@@ -251,11 +251,18 @@ impl<'d> LeftData<'d> {
             LossCause::MountBelow => format!(
                 "{path} has a new mount, and what was written there stays behind in {place}"
             ),
-            LossCause::MovedByImage => format!(
-                "the new image keeps its data in {path}, which starts empty, and the data of {} \
-                 stays behind in {place}",
-                old.target
-            ),
+            LossCause::MovedByImage => {
+                let has_earlier_data =
+                    self.new.is_some_and(|new| cluster.bound_volumes.contains_key(&new.location));
+                let content =
+                    if has_earlier_data { "is a separate volume" } else { "starts empty" };
+
+                format!(
+                    "the new image keeps its data in {path}, which {content}, and the data of {} \
+                     stays behind in {place}",
+                    old.target
+                )
+            }
             LossCause::ReplacedFolder => {
                 format!("{path} may lack its data, because {place} was deleted or replaced")
             }

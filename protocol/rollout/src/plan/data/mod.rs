@@ -26,6 +26,8 @@ pub struct DataSnapshot {
     pub record: ProjectData,
     /// What the tasks of each deployed service have reported about its image.
     pub images: BTreeMap<String, ImagePaths>,
+    /// For each deployed service: what the other images that it has run declare, by their names.
+    pub earlier_images: BTreeMap<String, BTreeMap<String, ImagePaths>>,
     /// For each deployed service that keeps the volumes of its image: their names, by their paths.
     pub image_volumes: BTreeMap<String, BTreeMap<String, String>>,
     /// The slot of each single replica that is not in slot 1.
@@ -48,6 +50,11 @@ impl DataSnapshot {
     /// Returns what the image of a service declares, as far as its tasks or an earlier deployment have told.
     pub fn image_of(&self, service: &str) -> Option<&ImagePaths> {
         self.images.get(service).or(self.record.images.get(service))
+    }
+
+    /// Returns what the image of a spec declares, if its service has run that image before the present one.
+    pub fn earlier_image(&self, spec: &ServiceSpec) -> Option<&ImagePaths> {
+        self.earlier_images.get(spec.name())?.get(&spec.container()?.image)
     }
 }
 
