@@ -15,7 +15,7 @@ use protocol::{
 
 use super::{
     DataSnapshot,
-    uses::{ServiceMounts, is_part_of},
+    uses::{ServiceMounts, is_part_of, is_same_place},
 };
 
 /// A path that starts without its data.
@@ -54,6 +54,11 @@ pub fn find<'d>(
         )
     };
 
+    let goes_on_writing = |one: &DataUse| match by_name.get(one.service.as_str()) {
+        Some(service) => service.written.iter().any(|own| is_same_place(own, one)),
+        None => staying.contains(&one.service),
+    };
+
     let mut left = Vec::new();
     for old in &before.uses {
         let successor = match by_name.get(old.service.as_str()) {
@@ -65,7 +70,18 @@ pub fn find<'d>(
 
         let mut new_paths = additions(service);
         new_paths.retain(|new| !known.contains(&(&old.service, &new.target)));
-        left.extend(loss_of_use(old, before.images.get(&old.service), service, &new_paths));
+
+        for loss in loss_of_use(old, before.images.get(&old.service), service, &new_paths) {
+            let sharers = before
+                .uses
+                .iter()
+                .filter(|one| one.service != old.service && is_same_place(one, old));
+            let other_writers = Vec::from_iter(sharers.filter(|one| goes_on_writing(one)));
+
+            if !loss.stays_in_use(&other_writers) {
+                left.push(loss);
+            }
+        }
     }
     left
 }
@@ -169,6 +185,24 @@ impl<'d> LeftData<'d> {
     fn at_old_path(service: &'d ServiceMounts<'d>, old: &'d DataUse, cause: LossCause) -> Self {
         let new = service.written.iter().find(|new| new.target == old.target);
         Self { service, path: &old.target, old, new, cause }
+    }
+
+    /// Whether the path only gives up data that goes on being used: at another path of its service, or by the
+    /// `other_writers`, which are the uses of the services that have shared it.
+    ///
+    /// If the path gets another place, its program would take that for its data. This is a loss, unless the data has
+    /// only been borrowed, as the anonymous volume of another service is through `volumes_from`.
+    fn stays_in_use(&self, other_writers: &[&DataUse]) -> bool {
+        if self.cause != LossCause::OtherPlace {
+            return false;
+        }
+
+        let facts = self.service.spec.facts();
+        let is_borrowed = !self.old.is_anonymous(&facts.project)
+            && other_writers.iter().any(|one| one.is_anonymous(&facts.project));
+        let is_still_mounted = self.service.has_place_of(self.old) || !other_writers.is_empty();
+
+        is_borrowed || (is_still_mounted && !self.service.has_place_at(self.path))
     }
 
     pub fn is_due_to_image(&self) -> bool {
@@ -325,5 +359,75 @@ impl<'d> LeftData<'d> {
         (has_data(old) && is_new_empty).then(|| {
             format!(", or after the deployment copy it with {}", remedy::copy_volume(old, new))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{
+        anonymous_volume::name_in_files,
+        wire::{ContainerSpec, Mount, Service, ServiceSpec, task_spec::Runtime},
+    };
+
+    use super::{super::left_without_record, *};
+    use crate::planner::Running;
+
+    /// Returns a service of the project `shop`. Each mount is a volume and its target.
+    fn service(key: &str, mounts: &[(&str, &str)]) -> ServiceSpec {
+        let mounts =
+            mounts.iter().map(|(volume, target)| Mount::of_project_volume("shop", volume, target));
+        let container = ContainerSpec { mounts: mounts.collect(), ..Default::default() };
+
+        let mut spec = ServiceSpec::default();
+        spec.annotations.get_or_insert_default().name = format!("shop_{key}");
+        spec.task.get_or_insert_default().runtime = Some(Runtime::Container(container));
+        spec.edit_facts(|facts| facts.project = "shop".into());
+        spec
+    }
+
+    fn losses(deployed: &[&ServiceSpec], wanted: &[&ServiceSpec], facts: &DataFacts) -> usize {
+        let mut running = Running::new();
+        for spec in deployed.iter().copied() {
+            let service = Service { spec: Some(spec.clone()), ..Default::default() };
+            running.insert(spec.name().to_owned(), service);
+        }
+        left_without_record(wanted, &[], facts, &running).len()
+    }
+
+    #[test]
+    fn data_may_move_to_another_path_unless_the_old_path_gets_other_data() {
+        let deployed = service("db", &[("rows", "/old")]);
+        let moved = service("db", &[("rows", "/new")]);
+        let replaced = service("db", &[("rows", "/new"), ("empty", "/old")]);
+        let images = [("shop_db".to_owned(), ImagePaths { paths: vec!["/old".into()] })].into();
+        let declaring_old_path = DataFacts { images, ..Default::default() };
+
+        assert_eq!(losses(&[&deployed], &[&moved], &DataFacts::default()), 0);
+        assert_eq!(losses(&[&deployed], &[&replaced], &DataFacts::default()), 1);
+        assert_eq!(losses(&[&deployed], &[&moved], &declaring_old_path), 1);
+    }
+
+    #[test]
+    fn service_may_drop_data_that_another_one_goes_on_writing() {
+        let database = service("db", &[("rows", "/data")]);
+        let backup = service("backup", &[("rows", "/data")]);
+        let losses_with =
+            |wanted: &[&ServiceSpec]| losses(&[&database, &backup], wanted, &DataFacts::default());
+
+        assert_eq!(losses_with(&[&database, &service("backup", &[])]), 0);
+        assert_eq!(losses_with(&[&service("db", &[]), &service("backup", &[])]), 2);
+        assert_eq!(losses_with(&[&service("db", &[("empty", "/data")]), &backup]), 1);
+    }
+
+    #[test]
+    fn only_the_owner_of_an_anonymous_volume_loses_it_to_another_mount() {
+        let volume = name_in_files("shop", "db", "/data");
+        let database = service("db", &[(volume.as_str(), "/data")]);
+        let backup = service("backup", &[(volume.as_str(), "/data")]);
+        let losses_with =
+            |wanted: &[&ServiceSpec]| losses(&[&database, &backup], wanted, &DataFacts::default());
+
+        assert_eq!(losses_with(&[&database, &service("backup", &[("own", "/data")])]), 0);
+        assert_eq!(losses_with(&[&service("db", &[("own", "/data")]), &backup]), 1);
     }
 }

@@ -18,6 +18,7 @@ use crate::planner::Running;
 /// All that one service mounts.
 pub struct ServiceMounts<'s> {
     pub name: &'s str,
+    pub(super) spec: &'s ServiceSpec,
     /// The places that can get data. A volume of an image has no location until the ID of its service is known.
     pub(super) written: Vec<DataUse>,
     /// The places that it only reads, or whose content is disposable.
@@ -113,6 +114,7 @@ impl<'s> ServiceMounts<'s> {
     ) -> Self {
         let mut mounts = Self {
             name: spec.name(),
+            spec,
             written: Vec::new(),
             others: Vec::new(),
             image: image.cloned(),
@@ -196,6 +198,17 @@ impl<'s> ServiceMounts<'s> {
         innermost.is_some_and(|own| is_part_of(old, own))
     }
 
+    /// Whether the service has the place of a use at any path.
+    pub(super) fn has_place_of(&self, old: &DataUse) -> bool {
+        self.written.iter().chain(&self.others).any(|own| is_same_place(own, old))
+    }
+
+    /// Whether the containers have a mount or a volume of their image at exactly this path.
+    pub(super) fn has_place_at(&self, target: &str) -> bool {
+        let is_mounted = self.written.iter().chain(&self.others).any(|own| own.target == target);
+        is_mounted || self.image.as_ref().is_some_and(|image| image.declares(target))
+    }
+
     pub fn writes_below(&self, folder: &str) -> bool {
         self.written.iter().any(|own| Path::new(&own.location).starts_with(folder))
     }
@@ -209,6 +222,11 @@ pub(super) fn is_part_of(inner: &DataUse, outer: &DataUse) -> bool {
         return Path::new(&outer.location).join(rest) == Path::new(&inner.location);
     }
     mounted_path(outer).join(rest) == mounted_path(inner)
+}
+
+/// Whether two uses show the same files, at whichever paths.
+pub(super) fn is_same_place(one: &DataUse, other: &DataUse) -> bool {
+    mounted_path(one) == mounted_path(other)
 }
 
 /// Returns the path on the node, or the name of the volume followed by its mounted part.
