@@ -6,10 +6,15 @@
 use protocol::{
     injected_bug,
     local_volume::DOCKER,
-    swarm::{DataUse, LocalVolume, ProjectData, ProjectFacts, VolumeRenewal, data_use::Kind},
+    swarm::{
+        DataFacts, DataUse, LocalVolume, ProjectData, ProjectFacts, VolumeRenewal, data_use::Kind,
+    },
     wire::{ServiceSpec, service_spec::Mode},
 };
 use rollout::{plan::data::DataSnapshot, planner::Running};
+
+/// Stands for the image that has filled a volume in a lost deployment. It differs from every image.
+const UNKNOWN_IMAGE: &str = "";
 
 /// Returns the copies to empty before a service starts. Only a service that is created again has any.
 pub fn renewal_of(
@@ -60,23 +65,34 @@ fn unbound_copies(facts: &ProjectFacts, volume: &str) -> Vec<LocalVolume> {
 }
 
 /// Records the image that fills each anonymous volume which is new, or among the `renewals`.
+///
+/// A volume that only the nodes know may have the files of any image. It stays as it is for now, because its service may
+/// never have been removed, and is renewed after the next removal.
 pub fn record_first_images(
     record: &mut ProjectData,
     wanted: &[&ServiceSpec],
     renewals: &[VolumeRenewal],
+    facts: &DataFacts,
     cluster: &DataSnapshot,
 ) {
     let is_renewed = |volume: &str| {
         renewals.iter().flat_map(|renewal| &renewal.volumes).any(|copy| copy.name == volume)
+    };
+    let is_found = |volume: &str| {
+        facts.found.iter().flat_map(|found| &found.volumes).any(|copy| copy.name == volume)
     };
 
     for spec in wanted.iter().filter(|spec| !spec.is_placeholder()) {
         for (volume, image) in images_by_volume(spec) {
             let exists = cluster.bound_volumes.contains_key(&volume)
                 || record.per_node_uses.iter().any(|one| one.location == volume);
+            let is_unrecorded = is_found(&volume);
 
-            if !exists || is_renewed(&volume) || !record.first_images.contains_key(&volume) {
+            if is_renewed(&volume) || (!exists && !is_unrecorded) {
                 record.first_images.insert(volume, image);
+            } else {
+                let presumed = if is_unrecorded { UNKNOWN_IMAGE.to_owned() } else { image };
+                record.first_images.entry(volume).or_insert(presumed);
             }
         }
         record_per_node_uses(record, spec);
@@ -139,7 +155,7 @@ fn mounts_volume(spec: &ServiceSpec, volume: &str) -> bool {
 mod tests {
     use protocol::{
         anonymous_volume::name_in_files,
-        swarm::{DataFacts, FoundVolume, ImagePaths, ServiceFacts},
+        swarm::{FoundVolume, ImagePaths, ServiceFacts},
         wire::{ContainerSpec, GlobalService, Mount, Service, task_spec::Runtime},
     };
 
@@ -228,11 +244,24 @@ mod tests {
     }
 
     #[test]
+    fn volume_of_a_lost_deployment_is_renewed_after_the_next_removal() {
+        let copy = FoundVolume { name: name_in_files("shop", "web", PATH), ..Default::default() };
+        let mut facts = DataFacts::default();
+        facts.found.get_or_insert_default().volumes.push(copy);
+        let mut record = ProjectData::default();
+
+        record_first_images(&mut record, &[&web("app:2")], &[], &facts, &DataSnapshot::default());
+
+        let removed = DataSnapshot { record, ..cluster() };
+        assert!(is_renewed("app:2", PATH, &Running::new(), &removed));
+    }
+
+    #[test]
     fn update_does_not_change_the_first_image() {
         let cluster = cluster();
         let mut record = cluster.record.clone();
 
-        record_first_images(&mut record, &[&web("app:2")], &[], &cluster);
+        record_first_images(&mut record, &[&web("app:2")], &[], &DataFacts::default(), &cluster);
 
         assert_eq!(record, cluster.record);
     }

@@ -102,7 +102,13 @@ impl Plan {
         let mut data =
             data::plan_data(&wanted, &staying, &data_facts, &cluster.running, &cluster.data);
         let renewals = &chores.renewals;
-        data::renewal::record_first_images(&mut data.record, &wanted, renewals, &cluster.data);
+        data::renewal::record_first_images(
+            &mut data.record,
+            &wanted,
+            renewals,
+            &data_facts,
+            &cluster.data,
+        );
 
         let pruning = Pruning::of_request(&request);
         let plan = Self {

@@ -68,7 +68,7 @@ impl World {
         let renewals = Vec::from_iter(
             specs.iter().filter_map(|spec| renewal_of(spec, &image_facts, &running, &snapshot)),
         );
-        record_first_images(&mut plan.record, &wanted, &renewals, &snapshot);
+        record_first_images(&mut plan.record, &wanted, &renewals, &facts, &snapshot);
 
         for upload in &prepared.preparation.folders {
             self.send_folder(upload, &checkout)?;

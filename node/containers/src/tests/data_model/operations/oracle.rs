@@ -38,7 +38,6 @@ struct History {
     last_up: Option<UpCommand>,
     /// After a move, a repair or a changed link, a command may have a reason to stop.
     excuses_refusals: bool,
-    has_repaired: bool,
     is_down: bool,
     /// Whether the source of `web` was first sent from another machine, so that every checkout updates it.
     is_source_sent: bool,
@@ -201,8 +200,7 @@ impl Oracle {
         if self.world.is_running(WEB) && media.is_some() {
             check("the media of web", self.world.read(MEDIA), media)?;
         }
-        // A repair loses the knowledge of which image has filled a volume.
-        if self.world.is_running(WEB) && self.history.is_down && !self.history.has_repaired {
+        if self.world.is_running(WEB) && self.history.is_down {
             let library = Some(command.file.web_version);
             check("the library of a new web", self.world.read(LIBRARY), library)?;
         }
@@ -345,12 +343,8 @@ impl Oracle {
             return;
         }
 
-        self.history = History {
-            last_up: Some(last),
-            excuses_refusals: true,
-            has_repaired: true,
-            ..Default::default()
-        };
+        self.history =
+            History { last_up: Some(last), excuses_refusals: true, ..Default::default() };
     }
 
     fn move_away(&mut self) {
