@@ -37,3 +37,33 @@ pub fn check_no_superseded_path(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use protocol::{
+        swarm::MountPlace,
+        wire::{ContainerSpec, Mount, mount::Type, task_spec::Runtime},
+    };
+
+    use super::*;
+
+    #[test]
+    fn refusal_names_the_moved_copy_before_the_original() {
+        let path = "/shop/pg";
+        let place = MountPlace { node_id: "a".into(), path: path.into(), ..Default::default() };
+        let mut record = ProjectRecord::default();
+        record.places.insert("./pg".into(), place);
+        let states = BTreeMap::from([(path.to_owned(), FolderState::Superseded)]);
+
+        let mount = Mount { r#type: Type::Bind.into(), source: path.into(), ..Default::default() };
+        let container = ContainerSpec { mounts: vec![mount], ..Default::default() };
+        let mut spec = ServiceSpec::default();
+        spec.task.get_or_insert_default().runtime = Some(Runtime::Container(container));
+
+        let refusal = check_no_superseded_path("shop", &record, &states, &[&spec]).unwrap_err();
+
+        let moved_copy = refusal.find("--node NODE`").expect("the way to the newest data");
+        let original = refusal.find("--node a`").expect("the way to the original");
+        assert!(moved_copy < original, "{refusal}");
+    }
+}

@@ -281,6 +281,18 @@ mod tests {
     }
 
     #[test]
+    fn only_a_folder_with_files_and_a_time_of_birth_has_an_identity() {
+        for (found, expected) in [
+            (folder("7-1", true), Some("7-1")),
+            (folder("7-1", false), None),
+            (folder("7-0", true), None),
+        ] {
+            let places = after_start_on(found);
+            assert_eq!(places.identity(Path::new(PATH)), expected);
+        }
+    }
+
+    #[test]
     fn permission_accepts_only_one_loss() {
         let mut places = after_start_on(folder("first", true));
 

@@ -10,7 +10,7 @@ use crate::{
         VolumeCalls,
         logic::{
             originals,
-            relocation::{check_no_rollout, returnable},
+            relocation::{ReturnOutlook, check_return},
         },
     },
 };
@@ -67,17 +67,10 @@ impl VolumeCalls {
         target: &str,
     ) -> Result<Option<String>, Error> {
         let view = self.store.view();
-        let Some(original) = returnable(&view, &copy.name, &copy.node_id, target) else {
-            return Ok(Some("not all its users can mount that path".to_owned()));
+        let original = match check_return(&view, &copy.name, &copy.node_id, target)? {
+            ReturnOutlook::Possible(original) => *original,
+            ReturnOutlook::StaysVolume(reason) => return Ok(Some(reason.to_owned())),
         };
-        if !originals::can_take_steps(&view, target) {
-            return Ok(Some("the swarmd of that node is too old".to_owned()));
-        }
-
-        // The commit checks this too, but only after the tasks have stopped and the data has been copied.
-        if let Some(path) = &original.path {
-            check_no_rollout(&view, &path.project)?;
-        }
 
         let asked = FolderOriginal { due: Step::Supersede.into(), ..original };
         let answer = self.settle_original(target, asked).await?;

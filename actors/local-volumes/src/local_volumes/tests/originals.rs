@@ -1,9 +1,17 @@
 //! The folder `./pg` of the project `shop` has moved from the node `a` to `b`.
 
-use actors_placement::bindings::{MAIN, key, of_volume, project_paths};
+use actors_placement::bindings::{
+    MAIN, VolumeHome, key, of_volume, project_paths, remedies::describe_fault,
+};
 use actors_state::store::Transaction;
-use protocol::swarm::{
-    FolderOriginal, FolderState, VolumeBinding, VolumeMove, folder_original::Step,
+use protocol::{
+    objects::Node,
+    release::Release,
+    swarm::{
+        CopyFault, FolderOriginal, FolderState, Stack, StackRevision, VolumeBinding, VolumeMove,
+        folder_original::Step, stack_revision::State,
+    },
+    wire::NodeDescription,
 };
 use rand::{SeedableRng, rngs::StdRng};
 
@@ -14,7 +22,7 @@ use super::{
 use crate::local_volumes::logic::{
     group::RebindCause,
     originals,
-    relocation::{GroupMove, commit_return, returnable},
+    relocation::{GroupMove, ReturnOutlook, check_return, commit_return, returnable},
     removal::forget_copy,
 };
 
@@ -29,6 +37,14 @@ fn after_move() -> Transaction {
 
 fn original(tx: &Transaction) -> FolderOriginal {
     originals::stored(tx, &name(), "a").unwrap()
+}
+
+/// Commits the return of the volume from `b` to its path.
+fn return_to_path(tx: &mut Transaction) {
+    let returning = returnable(tx, &name(), "b", "a").unwrap();
+    let moved = VolumeMove { id: "back".into(), from_node_id: "b".into(), ..Default::default() };
+
+    commit_return(tx, returning, &moved, NOW, &mut StdRng::seed_from_u64(2)).unwrap();
 }
 
 #[test]
@@ -53,10 +69,8 @@ fn late_answer_does_not_end_a_newer_step() {
 #[test]
 fn returned_volume_is_a_path_without_bindings() {
     let mut tx = after_move();
-    let returning = returnable(&tx, &name(), "b", "a").unwrap();
-    let moved = VolumeMove { id: "back".into(), from_node_id: "b".into(), ..Default::default() };
 
-    commit_return(&mut tx, returning, &moved, NOW, &mut StdRng::seed_from_u64(2)).unwrap();
+    return_to_path(&mut tx);
 
     let spec = &tx.service_named("db").unwrap().spec;
     assert_eq!(spec.bind_mounts().next().unwrap().source, "/shop/pg");
@@ -103,4 +117,41 @@ fn original_of_an_earlier_release_outlasts_the_list_of_moves() {
     originals::keep_listed_originals(&mut tx, "shop").unwrap();
 
     assert_eq!(original(&tx).due(), Step::Done);
+}
+
+#[test]
+fn returned_spec_does_not_take_the_version_of_the_next_update() {
+    // In a transaction of the leader, a service that was just written is one version ahead of the store.
+    let written = after_move().seal(6, NOW).view;
+    let before_commit = Transaction::begin(&written).seal(5, NOW).view;
+    let mut tx = Transaction::begin(&before_commit);
+    assert_eq!(tx.service_named("db").unwrap().meta.version, 6);
+
+    return_to_path(&mut tx);
+
+    assert_eq!(tx.service_named("db").unwrap().spec_version, Some(5));
+}
+
+#[test]
+fn return_during_a_rollout_is_refused_before_tasks_stop() {
+    let mut tx = after_move();
+    let mut target = Node::clone(tx.node(&"a".into()).unwrap());
+    target.description = Some(NodeDescription::of_swarmd(Release::own()).into());
+    tx.update(target).unwrap();
+    assert!(matches!(check_return(&tx, &name(), "b", "a"), Ok(ReturnOutlook::Possible(_))));
+
+    let revision = StackRevision { state: State::RollingOut.into(), ..Default::default() };
+    tx.put_state("shop", &Stack { revisions: vec![revision], ..Default::default() }).unwrap();
+
+    let refusal = check_return(&tx, &name(), "b", "a").err().expect("it is refused").to_string();
+    assert!(refusal.contains("project shop is being deployed"), "{refusal}");
+}
+
+#[test]
+fn superseded_volume_of_a_folder_names_the_path_to_which_it_may_have_returned() {
+    let home = VolumeHome { volume: name(), node_id: "b".into() };
+
+    let said = describe_fault(&after_move(), &home, CopyFault::Superseded);
+
+    assert!(said.contains("moved back to /shop/pg, run `swarmctl up --reset-mounts`"), "{said}");
 }

@@ -7,8 +7,6 @@ mod services;
 
 pub(crate) use self::{
     lost_node::{PinChange, TargetKind},
-    moved_group::{
-        GroupMove, check_movable, check_no_rollout, check_services_can_leave, movable_paths,
-    },
-    returning::{commit_return, returnable},
+    moved_group::{GroupMove, check_movable, check_services_can_leave, movable_paths},
+    returning::{ReturnOutlook, check_return, commit_return, returnable},
 };

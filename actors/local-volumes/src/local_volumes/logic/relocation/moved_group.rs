@@ -98,7 +98,7 @@ pub(crate) fn check_movable(view: &View, group: &VolumeGroup) -> Result<(), Erro
 }
 
 /// Fails while a project is being deployed, because its rollout could write specs that lack the changes of a move.
-pub(crate) fn check_no_rollout(view: &View, project: &str) -> Result<(), Error> {
+pub(super) fn check_no_rollout(view: &View, project: &str) -> Result<(), Error> {
     if view.state::<Stack>(project).is_some_and(|stack| revisions::in_progress(&stack).is_some()) {
         return Err(refused(format!(
             "project {project} is being deployed: wait for that, and try again"

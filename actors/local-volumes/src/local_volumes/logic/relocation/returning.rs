@@ -45,6 +45,33 @@ pub(crate) fn returnable(
     (is_superseded && is_whole_place && has_one_copy && can_all_follow).then_some(original)
 }
 
+/// Whether a volume can take its old path on the target of a move, before that node is asked.
+pub(crate) enum ReturnOutlook {
+    Possible(Box<FolderOriginal>),
+    /// It moves as any volume does, for this reason.
+    StaysVolume(&'static str),
+}
+
+/// Judges a return before its tasks stop. Fails during a rollout, which the commit would refuse only after the copy.
+pub(crate) fn check_return(
+    view: &View,
+    volume: &str,
+    source: &str,
+    target: &str,
+) -> Result<ReturnOutlook, Error> {
+    let Some(original) = returnable(view, volume, source, target) else {
+        return Ok(ReturnOutlook::StaysVolume("not all its users can mount that path"));
+    };
+    if !originals::can_take_steps(view, target) {
+        return Ok(ReturnOutlook::StaysVolume("the swarmd of that node is too old"));
+    }
+
+    if let Some(path) = &original.path {
+        check_no_rollout(view, &path.project)?;
+    }
+    Ok(ReturnOutlook::Possible(Box::new(original)))
+}
+
 /// Makes the services mount the path of an `original` again, once the move has bound its volume to that node. The node
 /// starts no task there until it has given the path to the copy that has arrived.
 pub(crate) fn commit_return(
