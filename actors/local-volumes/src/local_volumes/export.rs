@@ -14,8 +14,13 @@ use super::{
     calls::VolumeCalls,
     group_members::outage_warnings,
     logic::{
-        backup::catalog::describe_lost_data, group::VolumeGroup, image_warnings,
-        pause::check_stoppable, refused, requests::node_or_main, transfer::check_source,
+        backup::catalog::describe_lost_data,
+        group::VolumeGroup,
+        image_warnings,
+        pause::check_stoppable,
+        refused,
+        standing::describe_old_copy,
+        transfer::{check_source, exported_node},
     },
     pause::{PauseOutcome, PausedCopies},
 };
@@ -79,6 +84,7 @@ impl VolumeCalls {
             }
             warnings.push(format!("the archive lacks {lost}"));
         }
+        warnings.extend(describe_old_copy(&self.store.view(), &volume));
 
         let export = Export { volume, warnings, lease: &lease, parts: &parts };
         if !request.stop {
@@ -146,12 +152,7 @@ impl VolumeCalls {
     /// Returns the one copy that a request means. Each executor of a node can have a copy.
     async fn exported_copy(&self, request: &ExportVolumeRequest) -> Result<LocalVolume, Error> {
         let name = &request.name;
-        let Some(node) = node_or_main(&self.store.view(), &request.node_id, name) else {
-            return Err(refused(format!(
-                "no task is bound to volume {name}: look up its name in `swarmctl volume ls`, where \
-                 those of a project begin with PROJECT_, or name its node with --node"
-            )));
-        };
+        let node = exported_node(&self.store.view(), name, &request.node_id)?;
 
         let mut copies = self.copies(&node, slice::from_ref(name), &[]).await?;
         copies.retain(|copy| request.executor.is_empty() || copy.executor == request.executor);

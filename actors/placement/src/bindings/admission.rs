@@ -17,7 +17,7 @@ use protocol::{
 use super::{
     MAIN, UsedVolume, VolumeHome, VolumeUser, binding, describe_unfit_copy, key,
     pinned::pinned_service,
-    record,
+    project_paths, record,
     remedies::{is_usable, node_argument},
     sharing::{self, followed_copy},
     user::FIRST_SLOT,
@@ -49,10 +49,29 @@ pub fn check_with_copies(
         return Ok(());
     }
     let deployed = deployed.filter(|deployed| !deployed.spec.is_placeholder());
-    let draft = with_found_copies_bound(view, wanted, found);
+    check_no_returned_volume(view, deployed, wanted)?;
 
+    let draft = with_found_copies_bound(view, wanted, found);
     check_global(&draft, deployed, wanted, found)?;
     check_slots(&draft, deployed, wanted)
+}
+
+/// Fails if a service begins to mount a volume by its name, although the data is at its path again. A volume that a project
+/// has planned for that path does not count, because it gets the files sent.
+fn check_no_returned_volume(
+    view: &View,
+    deployed: Option<&Service>,
+    wanted: &Service,
+) -> Result<(), String> {
+    for mount in wanted.task_spec().into_iter().flat_map(TaskSpec::binding_mounts) {
+        if let Some(returned) = project_paths::describe_return(view, &mount.source)
+            && !mount.stands_for_project_path()
+            && !was_mounted(deployed, &mount.source)
+        {
+            return Err(format!("{returned}, so the volume is outdated: mount that path instead"));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the store as it will be once the binder has found the only copies of the volumes of a service.
@@ -283,16 +302,12 @@ fn check_global(
     found: &FoundCopies,
 ) -> Result<(), String> {
     let Some(spec) = wanted.task_spec() else { return Ok(()) };
-    let was_mounted = |volume: &str| {
-        let deployed_spec = deployed.and_then(Service::task_spec);
-        deployed_spec.is_some_and(|old| old.binding_mounts().any(|mount| mount.source == volume))
-    };
 
     for mount in sharing::mounts_of_global(wanted, spec) {
         let volume = &mount.source;
         // Release 0.6 has given such a service a copy on each node, and `down` keeps these.
         let has_several_copies = found.get(volume).is_some_and(|nodes| nodes.ids.len() > 1);
-        if was_mounted(volume) || has_several_copies || record(view, volume).is_remote {
+        if was_mounted(deployed, volume) || has_several_copies || record(view, volume).is_remote {
             continue;
         }
         let Some(sharer) = sharing::bound_services(view, volume).pop() else { continue };
@@ -315,6 +330,11 @@ fn check_global(
         }
     }
     Ok(())
+}
+
+fn was_mounted(deployed: Option<&Service>, volume: &str) -> bool {
+    let deployed_spec = deployed.and_then(Service::task_spec);
+    deployed_spec.is_some_and(|old| old.binding_mounts().any(|mount| mount.source == volume))
 }
 
 fn allows(view: &View, spec: &TaskSpec, node_id: &str) -> bool {

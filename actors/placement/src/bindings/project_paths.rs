@@ -10,7 +10,7 @@ use protocol::{
     swarm::{ProjectPath, ProjectRecord},
 };
 
-use super::{VolumeUser, of_volume, remedies::node_argument};
+use super::{VolumeUser, of_volume, record, remedies::node_argument};
 
 /// Returns the paths of all projects.
 pub fn all(view: &View) -> Vec<ProjectPath> {
@@ -35,6 +35,18 @@ pub fn written_with_name(view: &View, name: &str) -> Option<ProjectPath> {
     let mut paths = projects_in_name(name).flat_map(|project| of_project(view, project));
 
     paths.find(|path| path.is_written && path.name() == name)
+}
+
+/// Says that a volume is a path of its project again, if it has returned there. Its name then leads to an old copy at best.
+pub fn describe_return(view: &View, volume: &str) -> Option<String> {
+    let has_moved = !record(view, volume).former_node_ids.is_empty();
+    if !has_moved || of_volume(view, volume).next().is_some() {
+        return None;
+    }
+
+    let path = written_with_name(view, volume)?;
+    let node = view.node_name(&path.node_id);
+    Some(format!("the data of volume {volume} has moved back to {} on {node}", path.path))
 }
 
 /// Returns the recorded place on a node that has this name, even if it lies within another, or no service mounts it.

@@ -65,6 +65,20 @@ fn of_unbound(view: &View, copy: &LocalVolume) -> Option<CopyFault> {
     None
 }
 
+/// Warns that a listed copy is an old one. A bound copy has a fault instead.
+pub(crate) fn describe_old_copy(view: &View, copy: &LocalVolume) -> Option<String> {
+    let LocalVolume { name, node_id, .. } = copy;
+    if copies::is_bound(view, name, node_id) {
+        return None;
+    }
+
+    let is_old = copies::is_superseded(view, name, node_id)
+        || of_unbound(view, copy) == Some(CopyFault::Superseded);
+    let node = view.node_name(node_id);
+    is_old
+        .then(|| format!("the copy of {name} on {node} is superseded, and lacks the later writes"))
+}
+
 /// Says what the users of the copy on `source` lose by getting the listed copy instead, if anything.
 pub(crate) fn describe_switch(view: &View, source: &str, chosen: &LocalVolume) -> Option<String> {
     let LocalVolume { name, node_id, .. } = chosen;

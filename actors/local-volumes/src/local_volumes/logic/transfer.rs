@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use actors_placement::bindings::{
-    VolumeHome, VolumeUser, copies, pinned::pinned_service, record, remedies::use_command,
-    unfinished_restores,
+    VolumeHome, VolumeUser, copies, pinned::pinned_service, project_paths, record,
+    remedies::use_command, unfinished_restores,
 };
 use actors_sessions::node_calls::SendMode;
 use actors_state::store::{Transaction, View};
@@ -22,6 +22,7 @@ use super::{
     group::{RebindCause, VolumeGroup},
     refused,
     removal::end_hold,
+    requests::node_or_main,
 };
 use crate::control::{Error, logic::docker_managers::check_no_docker_manager};
 
@@ -53,6 +54,21 @@ pub(crate) fn check_source(view: &View, copy: &LocalVolume, mode: SendMode) -> R
         )));
     }
     Ok(())
+}
+
+/// Returns the node whose copy an export means. `node` comes from the request, and may be empty.
+pub(crate) fn exported_node(view: &View, name: &str, node: &str) -> Result<String, Error> {
+    if let Some(node) = node_or_main(view, node, name) {
+        return Ok(node);
+    }
+
+    Err(refused(match project_paths::describe_return(view, name) {
+        Some(returned) => format!("{returned}: archive that path, or make a backup of the volumes"),
+        None => format!(
+            "no task is bound to volume {name}: look up its name in `swarmctl volume ls`, where \
+             those of a project begin with PROJECT_, or name its node with --node"
+        ),
+    }))
 }
 
 /// Fails if the restore of a copy is unfinished. A move or a backup would pass its data off as complete.

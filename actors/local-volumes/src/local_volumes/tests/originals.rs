@@ -1,15 +1,15 @@
 //! The folder `./pg` of the project `shop` has moved from the node `a` to `b`.
 
 use actors_placement::bindings::{
-    MAIN, VolumeHome, key, of_volume, project_paths, remedies::describe_fault,
+    MAIN, VolumeHome, admission, key, of_volume, project_paths, remedies::describe_fault,
 };
 use actors_state::store::Transaction;
 use protocol::{
     objects::Node,
     release::Release,
     swarm::{
-        CopyFault, FolderOriginal, FolderState, Stack, StackRevision, VolumeBinding, VolumeMove,
-        folder_original::Step, stack_revision::State,
+        CopyFault, FolderOriginal, FolderState, LocalVolume, Stack, StackRevision, VolumeBinding,
+        VolumeMove, folder_original::Step, stack_revision::State,
     },
     wire::NodeDescription,
 };
@@ -20,10 +20,12 @@ use super::{
     project_paths::{group, name, project_on},
 };
 use crate::local_volumes::logic::{
-    group::RebindCause,
+    group::{RebindCause, VolumeGroup},
     originals,
     relocation::{GroupMove, ReturnOutlook, check_return, commit_return, returnable},
     removal::forget_copy,
+    standing::describe_old_copy,
+    transfer::exported_node,
 };
 
 fn after_move() -> Transaction {
@@ -154,4 +156,42 @@ fn superseded_volume_of_a_folder_names_the_path_to_which_it_may_have_returned() 
     let said = describe_fault(&after_move(), &home, CopyFault::Superseded);
 
     assert!(said.contains("moved back to /shop/pg, run `swarmctl up --reset-mounts`"), "{said}");
+}
+
+/// Returns a store in which the data has left its volume on `b`, and is at its path again.
+fn after_return() -> Transaction {
+    let mut tx = after_move();
+    let returning = returnable(&tx, &name(), "b", "a").unwrap();
+    VolumeGroup::single(&tx, &name(), "b").rebind(&mut tx, "a", RebindCause::Move).unwrap();
+
+    let moved = VolumeMove { from_node_id: "b".into(), ..Default::default() };
+    commit_return(&mut tx, returning, &moved, NOW, &mut StdRng::seed_from_u64(2)).unwrap();
+    tx
+}
+
+#[test]
+fn volume_cannot_be_mounted_by_its_name_after_its_return() {
+    let admit_report = |mut tx: Transaction| {
+        add_service(&mut tx, "report", &[name().as_str()]);
+        admission::check(&tx, None, tx.service_named("report").unwrap())
+    };
+
+    assert_eq!(admit_report(after_move()), Ok(()));
+    let refusal = admit_report(after_return()).unwrap_err();
+    assert!(refusal.contains("has moved back to /shop/pg"), "{refusal}");
+}
+
+#[test]
+fn export_of_a_returned_volume_names_its_path() {
+    let refusal = exported_node(&after_return(), &name(), "").unwrap_err().to_string();
+
+    assert!(refusal.contains("has moved back to /shop/pg"), "{refusal}");
+}
+
+#[test]
+fn copy_that_a_returned_volume_has_left_is_called_superseded() {
+    let copy = LocalVolume { name: name(), node_id: "b".into(), ..Default::default() };
+
+    assert_eq!(describe_old_copy(&after_move(), &copy), None);
+    assert!(describe_old_copy(&after_return(), &copy).unwrap().contains("lacks the later writes"));
 }
