@@ -72,19 +72,17 @@ impl VolumeCalls {
             ..Default::default()
         };
         let answer = self.settle_original(node_id, asked).await;
-        let is_stored = originals::stored(&self.store.view(), name, node_id).is_some();
-        if !is_stored && !matches!(answer, Ok(Some(_))) {
+        let is_expected = originals::is_expected(&self.store.view(), name, node_id);
+        if !is_expected && !matches!(answer, Ok(Some(_))) {
             return Ok(None);
         }
-        answer?;
+        let reinstated = answer?;
 
         let state_key = key(name, node_id);
         self.write(move |tx| Ok(tx.remove_state::<FolderOriginal>(&state_key)?)).await?;
-        Ok(Some(format!(
-            "the files from before {name} has moved can be mounted on {} again, and lack all later \
-             writes; to use them, run `swarmctl up --reset-mounts` in their project folder",
-            self.store.view().node_name(node_id)
-        )))
+
+        let view = self.store.view();
+        Ok(Some(originals::describe_reinstatement(&view, name, node_id, reinstated.as_ref())))
     }
 
     /// Whether a node may have the original of a volume, and has no copy that a choice could switch to.

@@ -1,12 +1,12 @@
 //! Keeps every task from the folders whose data has moved into volumes.
 
-use std::path::Path;
+use std::{fmt::Display, path::Path};
 
 use actors_agent::agent::traits::ExecutorError;
 use protocol::{remedy, wire::mount::Type};
 
 use super::TaskContainer;
-use crate::mounts::superseded_folders::find_mark;
+use crate::mounts::superseded_folders::{SupersededMark, find_mark};
 
 impl TaskContainer {
     /// Returns a temporary error while a bind mount would show data from before a move, or nothing in its place.
@@ -20,14 +20,41 @@ impl TaskContainer {
 
             let found = find_mark(self.node.state_folder(), Path::new(source)).await;
             if let Some(mark) = found.map_err(unchecked)? {
-                return Err(ExecutorError::Temporary(format!(
-                    "waiting for {source}, whose data has moved to volume {volume}: move that back, \
-                     or mount it; to start with the files from before the move, run {command}",
-                    volume = mark.volume,
-                    command = remedy::use_volume(&mark.volume, &self.node.config.node_id)
-                )));
+                let reason = describe_wait(source, &mark, &self.node.config.node_id);
+                return Err(ExecutorError::Temporary(reason));
             }
         }
         Ok(())
+    }
+}
+
+/// Says why a task waits for a marked `source`. The node does not know whether the data is on its way back.
+fn describe_wait(source: &str, mark: &SupersededMark, node: impl Display) -> String {
+    // A volume does not return to a path whose original has kept its name.
+    let way_to_data = match mark.kept_path {
+        Some(_) => "unless it is moving back already, move it back or mount it",
+        None => "mount that volume instead",
+    };
+
+    format!(
+        "waiting for {source}, whose data has moved to volume {}: {way_to_data}; to start with what \
+         is left from before the move, run {}",
+        mark.volume,
+        remedy::use_volume(&mark.volume, node)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn move_back_is_advised_only_for_a_renamed_original() {
+        let marked = SupersededMark::default();
+        let kept_path = Some("/shop/pg.moved-1".into());
+        let renamed = SupersededMark { kept_path, ..Default::default() };
+
+        assert!(!describe_wait("/shop/pg", &marked, "a").contains("move it back"));
+        assert!(describe_wait("/shop/pg", &renamed, "a").contains("move it back"));
     }
 }

@@ -45,7 +45,12 @@ impl EngineVolumes {
                 let Some(path) = marks.path_of(&asked.volume) else { return Ok(None) };
 
                 self.reinstate(path).await?;
-                Ok(Some(asked.clone()))
+
+                let found = self.look_at_original(path).await?;
+                let obstacle =
+                    marks.get(path).and_then(|mark| mark.describe_absence(found.as_ref()));
+                let obstacle = obstacle.unwrap_or_default().to_owned();
+                Ok(Some(FolderOriginal { obstacle, ..asked.clone() }))
             }
         }
     }

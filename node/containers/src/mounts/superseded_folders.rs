@@ -43,6 +43,15 @@ impl SupersededMark {
         found.is_none_or(|found| found.identity == self.identity || !found.has_files)
     }
 
+    /// Says why what is `found` at the path is not the original, once that should have its name again.
+    pub(crate) fn describe_absence(&self, found: Option<&FolderFacts>) -> Option<&'static str> {
+        match found {
+            Some(found) if found.identity == self.identity => None,
+            Some(found) if found.has_files => Some("other files are at their path"),
+            Some(_) | None => Some("they were deleted or renamed"),
+        }
+    }
+
     fn covers(&self, marked_path: &Path, source: &Path) -> bool {
         match &self.mounted_paths {
             Some(inner) => {
@@ -151,6 +160,15 @@ mod tests {
         assert!(mark.applies_to(Some(&folder("other", false))));
         assert!(mark.applies_to(None));
         assert!(!mark.applies_to(Some(&folder("other", true))));
+    }
+
+    #[test]
+    fn only_the_original_itself_counts_as_reinstated() {
+        let mark = SupersededMark { identity: "original".into(), ..Default::default() };
+
+        assert_eq!(mark.describe_absence(Some(&folder("original", true))), None);
+        assert!(mark.describe_absence(Some(&folder("other", true))).unwrap().contains("other"));
+        assert!(mark.describe_absence(None).unwrap().contains("deleted"));
     }
 
     #[test]

@@ -198,3 +198,48 @@ pub(crate) fn describe(original: &FolderOriginal, node_name: &str) -> String {
         )
     }
 }
+
+/// Whether a `volume use` means an original even if its node has no mark, as after a move of release 0.6. A listed move
+/// outlasts that command, so it does not count on a node whose copy is in use.
+pub(crate) fn is_expected(view: &View, volume: &str, node: &str) -> bool {
+    if copies::is_bound(view, volume, node) {
+        stored(view, volume, node).is_some()
+    } else {
+        find(view, volume, node).is_some()
+    }
+}
+
+/// Tells the operator what `volume use` has done for an original. `answer` is `None` if the node had no mark.
+pub(crate) fn describe_reinstatement(
+    view: &View,
+    volume: &str,
+    node: &str,
+    answer: Option<&FolderOriginal>,
+) -> String {
+    let node_name = view.node_name(node);
+    let outcome = match answer {
+        None => format!("tasks on {node_name} can mount whatever is at the old path of {volume}"),
+        Some(answer) if answer.obstacle.is_empty() => {
+            format!(
+                "tasks on {node_name} can mount the files from before the move of {volume} again"
+            )
+        }
+        Some(answer) => format!(
+            "tasks on {node_name} can mount the old path of {volume} again, but the files from \
+             before the move are not there, because {}",
+            answer.obstacle
+        ),
+    };
+
+    // A deployed service stays with its volumes even if its mounts are reset.
+    let is_elsewhere = of_volume(view, volume).any(|(_, binding)| binding.node_id != node);
+    let switch = if is_elsewhere {
+        "move its named volumes to that node, and run `swarmctl down` and `swarmctl up --reset-mounts`"
+    } else {
+        "run `swarmctl up --reset-mounts`"
+    };
+    format!(
+        "{outcome}; to switch the project to that path, and leave all later writes behind, {switch} \
+         in its folder"
+    )
+}

@@ -195,3 +195,32 @@ fn copy_that_a_returned_volume_has_left_is_called_superseded() {
     assert_eq!(describe_old_copy(&after_move(), &copy), None);
     assert!(describe_old_copy(&after_return(), &copy).unwrap().contains("lacks the later writes"));
 }
+
+#[test]
+fn way_to_an_original_removes_the_services_that_run_on_another_node() {
+    let mut tx = after_move();
+    let advice = |tx: &Transaction| originals::describe_reinstatement(tx, &name(), "a", None);
+    assert!(advice(&tx).contains("`swarmctl down`"));
+
+    VolumeGroup::single(&tx, &name(), "b").rebind(&mut tx, "a", RebindCause::Move).unwrap();
+
+    assert!(!advice(&tx).contains("`swarmctl down`"));
+}
+
+#[test]
+fn deleted_original_is_not_reported_as_usable() {
+    let answer = FolderOriginal { obstacle: "they were deleted".into(), ..Default::default() };
+
+    let said = originals::describe_reinstatement(&after_move(), &name(), "a", Some(&answer));
+
+    assert!(said.contains("are not there, because they were deleted"), "{said}");
+}
+
+#[test]
+fn original_of_an_earlier_release_can_be_chosen_without_a_mark() {
+    let mut tx = after_move();
+    tx.remove_state::<FolderOriginal>(&key(&name(), "a")).unwrap();
+
+    assert!(originals::is_expected(&tx, &name(), "a"));
+    assert!(!originals::is_expected(&tx, &name(), "b"));
+}
