@@ -57,11 +57,17 @@ fn data_beside_path(folder: &FormerFolder) -> Finding {
     FindingCode::MountElsewhere.about(key, message).with_remedy(safe_way).as_harm()
 }
 
+/// This is no harm, because `down` is an everyday command for a moved project, and the safe way still works after it.
 fn data_on_other_node(folder: &FormerFolder) -> Finding {
     let FormerFolder { key, volume, node_name, .. } = folder;
     let message = format!(
         "{key} on {node_name} is outdated, because its data has moved into volume {volume}"
     );
+    let safe_way = format!(
+        "`swarmctl up` finds that volume again; before you start Compose, run {}, and copy the data \
+         from that archive to {key}",
+        remedy::export_volume(volume)
+    );
 
-    FindingCode::MountElsewhere.about(key, message).with_remedy("do not run Compose on it")
+    FindingCode::MountElsewhere.about(key, message).with_remedy(safe_way)
 }

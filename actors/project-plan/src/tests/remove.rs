@@ -114,4 +114,5 @@ fn down_warns_of_an_original_whose_data_is_on_another_node() {
     let command = plan(&down, &shop_after_move(false)).unwrap();
 
     assert_eq!(command.findings[0].subject, "./pg");
+    assert!(command.findings[0].remedy.contains("swarmctl volume export shop_pg"));
 }
