@@ -34,7 +34,7 @@ pub use self::{
     calls::VolumeCalls,
     folder_surveyor::FolderSurveyor,
     logic::backup::paths::lacks_data,
-    logic::originals::{former_folders, keep_listed_originals},
+    logic::originals::{former_folders, keep_listed_originals, moved_paths_of_others},
     mover::VolumeMover,
     original_keeper::OriginalKeeper,
     surveyor::VolumeSurveyor,

@@ -91,6 +91,35 @@ pub fn former_folders(view: &View, project: &str) -> Vec<FormerFolder> {
     folders
 }
 
+/// Returns the paths with data that the projects other than `project` have moved into volumes. A plan warns of them, because
+/// no node has marked those of release 0.6.
+pub fn moved_paths_of_others(view: &View, project: &str) -> Vec<ProjectPath> {
+    let mut paths = Vec::new();
+
+    for (_, record) in view.projects().filter(|(other, _)| other != project) {
+        let relocations = record.data.unwrap_or_default().relocations;
+        let moved = relocations.into_iter().flat_map(|relocation| relocation.paths);
+        paths.extend(moved.filter(|path| path.is_written));
+    }
+
+    // `down` clears the listed moves.
+    for original in view.all_states::<FolderOriginal>().filter(is_unmarked) {
+        let Some(path) = original.path.filter(|path| path.project != project) else { continue };
+
+        let place = view.project(&path.project).and_then(|mut own| own.places.remove(&path.key));
+        let is_in_use_again = place.is_some_and(|place| !place.is_volume());
+        if !is_in_use_again {
+            paths.push(path);
+        }
+    }
+    paths
+}
+
+/// Whether no node has answered for an original, and none will be asked. That is how [`keep_listed_originals`] stores one.
+fn is_unmarked(original: &FolderOriginal) -> bool {
+    original.due() == Step::Done && original.kept_path.is_empty() && original.obstacle.is_empty()
+}
+
 /// Whether a path is outdated after its move. A file with settings is no data, and stays in use as their source.
 fn leaves_original(path: &ProjectPath) -> bool {
     let has_settings = path.is_file && is_named_like_configuration(&path.path);

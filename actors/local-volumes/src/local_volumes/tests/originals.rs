@@ -224,3 +224,17 @@ fn original_of_an_earlier_release_can_be_chosen_without_a_mark() {
     assert!(originals::is_expected(&tx, &name(), "a"));
     assert!(!originals::is_expected(&tx, &name(), "b"));
 }
+
+#[test]
+fn other_project_learns_of_an_unmarked_original_after_the_list_of_moves_is_gone() {
+    let mut tx = after_move();
+    tx.remove_state::<FolderOriginal>(&key(&name(), "a")).unwrap();
+    originals::keep_listed_originals(&mut tx, "shop").unwrap();
+
+    let mut record = tx.project("shop").unwrap();
+    record.data.as_mut().unwrap().relocations.clear();
+    tx.put_project("shop", &record).unwrap();
+
+    assert_eq!(originals::moved_paths_of_others(&tx, "report")[0].path, "/shop/pg");
+    assert_eq!(originals::moved_paths_of_others(&tx, "shop"), []);
+}

@@ -13,8 +13,8 @@ use actors_state::store::View;
 use project_plan::{DeployedProject, NamedObject};
 use protocol::{
     swarm::{
-        CommandRequest, PrepareRequest, ProjectCheckout, ProjectPath, Stack, StackService,
-        VolumeBinding, command_request::Verb, command_step::RemovedKind,
+        CommandRequest, PrepareRequest, ProjectCheckout, Stack, StackService, VolumeBinding,
+        command_request::Verb, command_step::RemovedKind,
     },
     wire::{Annotations, Node, Service, Task},
 };
@@ -22,7 +22,7 @@ use rollout::NAMESPACE_LABEL;
 
 use crate::{
     control::logic::service::to_response,
-    local_volumes::former_folders,
+    local_volumes::{former_folders, moved_paths_of_others},
     stacks::logic::{content, observe, submit::stored_places},
 };
 
@@ -85,18 +85,6 @@ fn is_current(view: &View, volume: &str, user: &str) -> bool {
     let is_serving = |user: VolumeUser| user.mounts(volume) && !user.service.spec.is_job();
 
     user == MAIN || VolumeUser::named(view, user).is_some_and(is_serving)
-}
-
-/// Returns the written folders that other projects have moved into volumes.
-fn moved_paths_of_others(view: &View, project: &str) -> Vec<ProjectPath> {
-    let mut paths = Vec::new();
-
-    for (_, record) in view.projects().filter(|(other, _)| other != project) {
-        let relocations = record.data.unwrap_or_default().relocations;
-        let moved = relocations.into_iter().flat_map(|relocation| relocation.paths);
-        paths.extend(moved.filter(|path| path.is_written));
-    }
-    paths
 }
 
 /// Returns the project of a request, without the volumes of the nodes.
