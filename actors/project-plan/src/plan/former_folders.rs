@@ -10,7 +10,7 @@ use protocol::{
 use super::context::PlanContext;
 use crate::deployed::{FormerFolder, spec_of};
 
-/// Fails if `down` leaves the data of a folder in a volume beside its path, and warns of old files whose data is on another node.
+/// Fails if `down` leaves the data of a folder in a volume beside its path, and warns of a path whose data is on another node.
 pub(super) fn check(
     context: &mut PlanContext<'_>,
     verb: &RemoveVerb,
@@ -30,7 +30,7 @@ pub(super) fn check(
 
         if folder.is_back {
             context.findings.push(data_beside_path(folder));
-        } else if !folder.is_renamed {
+        } else {
             context.findings.push(data_on_other_node(folder));
         }
     }
@@ -60,9 +60,12 @@ fn data_beside_path(folder: &FormerFolder) -> Finding {
 /// This is no harm, because `down` is an everyday command for a moved project, and the safe way still works after it.
 fn data_on_other_node(folder: &FormerFolder) -> Finding {
     let FormerFolder { key, volume, node_name, .. } = folder;
-    let message = format!(
-        "{key} on {node_name} is outdated, because its data has moved into volume {volume}"
-    );
+    let state = if folder.is_renamed {
+        "has no data, so Compose would start empty there"
+    } else {
+        "is outdated"
+    };
+    let message = format!("{key} on {node_name} {state}: its data has moved into volume {volume}");
     let safe_way = format!(
         "`swarmctl up` finds that volume again; before you start Compose, run {}, and copy the data \
          from that archive to {key}",

@@ -116,3 +116,14 @@ fn down_warns_of_an_original_whose_data_is_on_another_node() {
     assert_eq!(command.findings[0].subject, "./pg");
     assert!(command.findings[0].remedy.contains("swarmctl volume export shop_pg"));
 }
+
+#[test]
+fn down_warns_that_the_path_of_a_renamed_original_is_empty() {
+    let down = request(Verb::Remove(removal(Scope::WholeProject)), &[]);
+    let mut project = shop_after_move(false);
+    project.former_folders[0].is_renamed = true;
+
+    let findings = plan(&down, &project).unwrap().findings;
+
+    assert!(format!("{findings:?}").contains("Compose would start empty"), "{findings:?}");
+}
