@@ -201,8 +201,10 @@ impl<'d> LeftData<'d> {
         let is_borrowed = !self.old.is_anonymous(&facts.project)
             && other_writers.iter().any(|one| one.is_anonymous(&facts.project));
         let is_still_mounted = self.service.has_place_of(self.old) || !other_writers.is_empty();
+        let gets_other_data =
+            self.service.has_place_at(self.path) || self.service.has_shifted(self.old);
 
-        is_borrowed || (is_still_mounted && !self.service.has_place_at(self.path))
+        is_borrowed || (is_still_mounted && !gets_other_data)
     }
 
     pub fn is_due_to_image(&self) -> bool {
@@ -405,6 +407,15 @@ mod tests {
         assert_eq!(losses(&[&deployed], &[&moved], &DataFacts::default()), 0);
         assert_eq!(losses(&[&deployed], &[&replaced], &DataFacts::default()), 1);
         assert_eq!(losses(&[&deployed], &[&moved], &declaring_old_path), 1);
+    }
+
+    #[test]
+    fn mount_that_moves_one_level_up_or_down_leaves_data_behind() {
+        let outer = service("db", &[("rows", "/app")]);
+        let inner = service("db", &[("rows", "/app/data")]);
+
+        assert_eq!(losses(&[&inner], &[&outer], &DataFacts::default()), 1);
+        assert_eq!(losses(&[&outer], &[&inner], &DataFacts::default()), 1);
     }
 
     #[test]

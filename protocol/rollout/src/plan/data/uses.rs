@@ -203,6 +203,17 @@ impl<'s> ServiceMounts<'s> {
         self.written.iter().chain(&self.others).any(|own| is_same_place(own, old))
     }
 
+    /// Whether the service has the place of a use around or inside its former path. Each file then has another path, as
+    /// after a change from `data:/app/data` to `data:/app`.
+    pub(super) fn has_shifted(&self, old: &DataUse) -> bool {
+        let is_nested = |own: &DataUse| {
+            Path::new(&own.target).starts_with(&old.target)
+                || Path::new(&old.target).starts_with(&own.target)
+        };
+
+        self.written.iter().chain(&self.others).any(|own| is_same_place(own, old) && is_nested(own))
+    }
+
     /// Whether the containers have a mount or a volume of their image at exactly this path.
     pub(super) fn has_place_at(&self, target: &str) -> bool {
         let is_mounted = self.written.iter().chain(&self.others).any(|own| own.target == target);
