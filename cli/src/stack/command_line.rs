@@ -6,8 +6,14 @@ pub(super) fn command_with_pruning(arguments: impl Iterator<Item = String>) -> S
     let is_pruning_flag =
         |word: &String| word.starts_with("--prune=") || word.starts_with("--remove-orphans=");
 
-    let words: Vec<_> = arguments.filter(|word| !is_pruning_flag(word)).map(shell_word).collect();
-    format!("swarmctl {} --remove-orphans", words.join(" "))
+    let kept = arguments.filter(|word| !is_pruning_flag(word));
+    format!("{} --remove-orphans", shell_command(kept))
+}
+
+/// Returns the call of `swarmctl` with these arguments, for a shell.
+pub(super) fn shell_command(arguments: impl IntoIterator<Item = String>) -> String {
+    let words = Vec::from_iter(arguments.into_iter().map(shell_word));
+    format!("swarmctl {}", words.join(" "))
 }
 
 /// Quotes an argument, unless a shell reads it literally.

@@ -1,12 +1,17 @@
 //! The flags that name compose files, the loading of those files, and `stack config`.
 
-use std::{collections::BTreeSet, env, path::PathBuf};
+use std::{
+    collections::BTreeSet,
+    env,
+    path::{self, PathBuf},
+};
 
 use clap::{Args, builder::NonEmptyStringValueParser};
 use compose::{Diagnostic, Options, Project, Stack};
 use protocol::finding::{Finding, FindingCode};
 use swarm_client::{Error, error};
 
+use super::command_line::shell_command;
 use crate::{input::read_project_file, text};
 
 /// The files of a stack.
@@ -59,6 +64,30 @@ impl ProjectFiles {
         self.selection.env_file.extend(later.selection.env_file);
         self.selection.profile.extend(later.selection.profile);
         self
+    }
+
+    /// Returns `swarmctl up` with these flags, for a remedy. Its paths are absolute, so that it works in any folder.
+    pub(super) fn up_command(&self) -> String {
+        let absolute = |given: &PathBuf| match path::absolute(given) {
+            Ok(absolute) if given.as_os_str() != "-" => absolute.display().to_string(),
+            Ok(_) | Err(_) => given.display().to_string(),
+        };
+
+        let mut arguments = Vec::new();
+        for (flag, values) in [
+            ("-p", self.project_name.as_slice().to_vec()),
+            ("-f", self.file.iter().map(absolute).collect()),
+            ("--project-directory", self.project_directory.iter().map(absolute).collect()),
+            ("--env-file", self.selection.env_file.iter().map(absolute).collect()),
+            ("--profile", self.selection.profile.clone()),
+        ] {
+            for value in values {
+                arguments.extend([flag.to_owned(), value]);
+            }
+        }
+
+        arguments.push("up".to_owned());
+        shell_command(arguments)
     }
 
     pub(super) fn options(&self) -> Result<Options, Error> {
@@ -282,6 +311,22 @@ mod tests {
     };
 
     use super::*;
+
+    #[test]
+    fn advised_up_repeats_the_flags_of_the_project() {
+        let files = ProjectFiles {
+            file: vec!["/my shop/compose.yml".into()],
+            project_name: Some("shop".into()),
+            project_directory: None,
+            selection: FileSelection { env_file: Vec::new(), profile: vec!["tools".into()] },
+        };
+
+        assert_eq!(ProjectFiles::default().up_command(), "swarmctl up");
+        assert_eq!(
+            files.up_command(),
+            "swarmctl -p shop -f '/my shop/compose.yml' --profile tools up"
+        );
+    }
 
     /// As in `--env-file <(decrypt production.env)`, which can be read only once.
     #[test]

@@ -322,8 +322,14 @@ impl UpProject {
         }
         let request = request::for_services(&project, files, &deployed, Verb::Start(start));
         // Fail if a mounted symbolic link now leads elsewhere: the unchanged spec would mount its earlier target.
-        Box::pin(check_links(&mut project.client, &project.name, &project.services, &request))
-            .await?;
+        Box::pin(check_links(
+            &mut project.client,
+            &project.name,
+            &project.services,
+            files,
+            &request,
+        ))
+        .await?;
 
         let progress = CommandProgress::default();
         Box::pin(command_runner::run(&mut project.client, &request, &progress)).await.map(drop)

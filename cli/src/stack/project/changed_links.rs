@@ -12,6 +12,7 @@ use swarm_client::{Client, Error};
 use super::origin;
 use crate::stack::{
     command_runner,
+    files::ProjectFiles,
     objects::{self, spec_of},
     options::DeployOptions,
 };
@@ -27,9 +28,10 @@ pub(crate) async fn check_links(
     client: &mut Client,
     project: &str,
     services: &[Service],
+    files: &ProjectFiles,
     request: &CommandRequest,
 ) -> Result<(), Error> {
-    let links = changed_links(client, project, services).await?;
+    let links = changed_links(client, project, services, files).await?;
     if links.is_empty() {
         return Ok(());
     }
@@ -58,6 +60,7 @@ async fn changed_links(
     client: &mut Client,
     project: &str,
     services: &[Service],
+    files: &ProjectFiles,
 ) -> Result<Vec<ChangedLink>, Error> {
     let mounts = services.iter().flat_map(|service| spec_of(service).bind_mounts());
     let sources = Vec::from_iter(mounts.map(|mount| &mount.source));
@@ -86,9 +89,10 @@ async fn changed_links(
         if let Some(target) = other_target(&folder.join(key), Path::new(&place.path)) {
             let refusal = format!(
                 "nothing was changed, because {key} now leads to {}, and its services still have \
-                 {}: to replace their containers by ones with the new target, run `swarmctl up` in {}",
+                 {}: to replace their containers by ones with the new target, run `{}` in {}",
                 target.display(),
                 place.path,
+                files.up_command(),
                 last.folder
             );
             links.push(ChangedLink { earlier_target: place.path.clone(), refusal });

@@ -65,7 +65,7 @@ pub(crate) async fn start(
     };
 
     let request = request::for_services(&project, &files, &services, Verb::Start(verb));
-    check_links(&mut project.client, &project.name, &project.services, &request).await?;
+    check_links(&mut project.client, &project.name, &project.services, &files, &request).await?;
     command_runner::run(&mut project.client, &request, &CommandProgress::default()).await.map(drop)
 }
 
@@ -87,7 +87,7 @@ pub(crate) async fn restart(
     };
     let mut request = request::for_services(&project, &files, &services, Verb::Start(verb.clone()));
     request.manner = Some(flags.timeout.manner());
-    check_links(&mut project.client, &project.name, &project.services, &request).await?;
+    check_links(&mut project.client, &project.name, &project.services, &files, &request).await?;
 
     // Only the plan knows which other services restart too, and so need their files.
     let planned = command_runner::plan(&mut project.client, &request).await?;
