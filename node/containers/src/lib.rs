@@ -62,6 +62,7 @@ use self::{
     images::pulled_images::PulledImages,
     networks::EngineNetworks,
     observed_container::health_history::HealthHistory,
+    pause::record::PauseRecord,
     records::ContainerRecords,
     streams::log_rotation::LogRotation,
     takeovers::Takeovers,
@@ -160,8 +161,7 @@ struct NodeEngine {
     tasks: RefCell<BTreeSet<String>>,
     /// Those of them that have ended.
     ended_tasks: RefCell<BTreeSet<String>>,
-    /// The IDs of the containers that a backup has paused.
-    paused_for_backup: RefCell<BTreeSet<String>>,
+    pauses: PauseRecord,
     report: EngineReport,
     /// The last description of the machine by the engine.
     described: RefCell<Option<wire::NodeDescription>>,
@@ -201,11 +201,11 @@ impl DockerExecutor {
             process_searches: Semaphore::new(1),
             records: ContainerRecords(config.record_folder.clone()),
             takeovers: Takeovers::load(config.record_folder.with_extension("takeovers")),
+            pauses: PauseRecord::load(config.record_folder.with_extension("pause")),
             config,
             attached: AttachedContainers::default(),
             tasks: RefCell::default(),
             ended_tasks: RefCell::default(),
-            paused_for_backup: RefCell::default(),
             report: EngineReport::default(),
             described: RefCell::default(),
             was_reachable: Cell::default(),
@@ -213,11 +213,17 @@ impl DockerExecutor {
         Self { late_cleanup: Rc::default(), node: Rc::new(node) }
     }
 
-    /// Makes the reader of the engine's events, its probe, the late cleanup and the image collector children of `tree`.
+    /// Makes the reader of the engine's events, its probe, the late cleanup, the end of an inherited pause and the image collector
+    /// children of `tree`.
     pub fn supervise(&self, tree: &actors_runtime::supervision::Tree) {
         self.node.events.reader.attach(tree, "docker-events");
         self.late_cleanup.attach(tree, "docker-cleanup");
         self.node.report.probe.task.attach(tree, "docker-probe");
+
+        let node = self.node.clone();
+        node_os::background::supervise(tree, "docker-thaw", move || {
+            pause::end_inherited_pause(node.clone())
+        });
 
         let node = self.node.clone();
         node_os::background::supervise(tree, "image-collector", move || {

@@ -25,6 +25,9 @@ use crate::{
 /// How often to look at a container without an event, so that a lost one is not missed for ever.
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_secs(300);
 
+/// The same during and after a freeze, whose end causes no event.
+const FROZEN_LOOK_INTERVAL: Duration = Duration::from_secs(2);
+
 /// The error of a task whose container has exited with 0 because its engine stopped.
 const ENGINE_STOPPED: &str = "task: interrupted by a stop of its Docker engine";
 
@@ -105,7 +108,8 @@ impl TaskContainer {
                 ContainerPhase::Created | ContainerPhase::Removing => return Err(destroyed()),
             }
 
-            let changed = timeout(LOOK_INTERVAL, events.get_or_insert_with(subscribe).changed());
+            let changed =
+                timeout(self.look_interval(), events.get_or_insert_with(subscribe).changed());
             let loss = tokio::select! {
                 biased;
                 _ = changed => continue,
@@ -119,6 +123,11 @@ impl TaskContainer {
                 return self.announce_stop(&container, StopReason::Disconnected, loss).await;
             }
         }
+    }
+
+    fn look_interval(&self) -> Duration {
+        let is_affected_by_freeze = self.observation.freeze.borrow().is_some();
+        if is_affected_by_freeze { FROZEN_LOOK_INTERVAL } else { LOOK_INTERVAL }
     }
 
     /// Returns true once for the task of a project, so that its status shows its process before the first health check.
@@ -260,6 +269,7 @@ impl TaskContainer {
         // The obstacle comes first, because managers recognize it by the beginning of the error.
         let mut remarks = Vec::from_iter(Box::pin(self.known_route_obstacle(container)).await);
         remarks.extend(self.unhealthy.remark());
+        remarks.extend(self.observation.frozen_remark());
         remarks.push(settings.describe(&self.task, &node, has_ingress));
         remarks.extend(settings.describe_lost_mac_address(&self.task));
         remarks.extend(name_remark);

@@ -79,7 +79,7 @@ impl TaskContainer {
     /// other statuses stay small.
     pub(crate) fn container_status(&self) -> Option<ContainerStatus> {
         let mut status = self.observation.last.borrow().as_ref()?.status.clone();
-        status.is_unhealthy = self.unhealthy.remark().is_some();
+        status.is_unhealthy = self.unhealthy.remark().is_some() || self.observation.is_halted();
         status.set_stop_reason(self.own_stop.reason());
         status.is_ended_from_outside = self.runs.is_ended_from_outside.get();
 

@@ -13,7 +13,16 @@ use crate::{
     cleanup::containers_of_task,
     engine::EngineError,
     observed_container::{ContainerPhase, ObservedContainer},
+    pause::control_group::ControlGroup,
 };
+
+/// What a freeze that the engine does not know means for a task. No event tells its end.
+pub(super) enum FreezeEffect {
+    /// The pause of a backup ends by itself, so the status of the task reports neither it nor the checks that it fails.
+    Excused,
+    /// The container is frozen although no backup needs that. The status has this remark.
+    Reported(String),
+}
 
 /// What the engine has shown of the container so far.
 #[derive(Default)]
@@ -24,6 +33,23 @@ pub(super) struct Observation {
     pub(super) created_id: Rc<Cell<Option<String>>>,
     /// Whether a look has found that the container has started. Followed logs wait for it.
     pub(super) has_started: watch::Sender<bool>,
+    pub(super) freeze: RefCell<Option<FreezeEffect>>,
+}
+
+impl Observation {
+    /// Returns what the status says about a container that is frozen without a reason.
+    pub(super) fn frozen_remark(&self) -> Option<String> {
+        match self.freeze.borrow().as_ref()? {
+            FreezeEffect::Excused => None,
+            FreezeEffect::Reported(remark) => Some(remark.clone()),
+        }
+    }
+
+    /// Whether the container serves nobody, because something else than a backup has paused or frozen it.
+    pub(super) fn is_halted(&self) -> bool {
+        let is_paused = self.last.borrow().as_ref().is_some_and(|last| last.settings.is_paused);
+        is_paused || self.frozen_remark().is_some()
+    }
 }
 
 impl TaskContainer {
@@ -38,19 +64,13 @@ impl TaskContainer {
         };
         let Some(id) = id else { return Ok(None) };
 
-        let is_in_backup = || self.node.paused_for_backup.borrow().contains(&id);
-        let was_in_backup = is_in_backup();
         let mut container = ObservedContainer::look(&self.node.engine, &id).await?;
         if self.has_successor() {
             return Ok(None);
         }
 
-        // The pause of a backup ends by itself, so the status of the task does not report it.
-        if let Some(found) = &mut container
-            && (was_in_backup || is_in_backup())
-        {
-            found.settings.is_paused = false;
-        }
+        let effect = container.as_mut().and_then(|found| self.judge_freeze(found));
+        self.observation.freeze.replace(effect);
 
         let container =
             container.map(|found| self.after_takeover(self.node.health.with_early_pass(found)));
@@ -64,5 +84,37 @@ impl TaskContainer {
             self.observation.has_started.send_if_modified(|had| !mem::replace(had, true));
         }
         Ok(container)
+    }
+
+    /// Returns what a freeze means for the task, and takes back the failed checks that a backup has caused.
+    fn judge_freeze(&self, container: &mut ObservedContainer) -> Option<FreezeEffect> {
+        if !container.is_running() || container.settings.is_paused {
+            return None;
+        }
+
+        if self.has_failed_checks_in_pause(container) {
+            container.phase = ContainerPhase::Starting;
+            container.failed_checks = None;
+            return Some(FreezeEffect::Excused);
+        }
+        if self.node.pauses.is_ongoing(&container.status.container_id) {
+            return Some(FreezeEffect::Excused);
+        }
+
+        let group = ControlGroup::find(&container.status).ok().filter(ControlGroup::is_frozen)?;
+        Some(FreezeEffect::Reported(group.frozen_remark()))
+    }
+
+    /// Whether the container has turned unhealthy by checks that a pause may have failed.
+    fn has_failed_checks_in_pause(&self, container: &ObservedContainer) -> bool {
+        let is_unhealthy = matches!(container.phase, ContainerPhase::Unhealthy(_));
+        let was_unhealthy = self.unhealthy.remark().is_some();
+        if !is_unhealthy || was_unhealthy {
+            return false;
+        }
+
+        let id = &container.status.container_id;
+        let since = container.check.as_ref().and_then(|check| check.schedule.judged_since);
+        since.is_some_and(|since| self.node.pauses.explains_failures(id, since))
     }
 }

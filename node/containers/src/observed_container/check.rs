@@ -8,6 +8,7 @@ use std::{
 
 use serde_json::Value;
 
+use super::check_schedule::CheckSchedule;
 use crate::engine::answers::{items, keys, text, texts};
 
 const DEFAULT_SHELL: [&str; 2] = ["/bin/sh", "-c"];
@@ -21,6 +22,7 @@ const SCRATCH_FOLDERS: [&str; 6] =
 pub(crate) struct ObservedCheck {
     pub(crate) command: Vec<String>,
     pub(crate) timeout: Duration,
+    pub(crate) schedule: CheckSchedule,
     /// The path on the host for each writable mount, by its target.
     pub(crate) data_sources: BTreeMap<String, PathBuf>,
     /// Whether a tmpfs may hold data, which each start then initialises again.
@@ -53,6 +55,7 @@ impl ObservedCheck {
         Some(Self {
             command,
             timeout: nanoseconds.map_or(DEFAULT_TIMEOUT, Duration::from_nanos),
+            schedule: CheckSchedule::read(container),
             data_sources,
             has_data_in_memory: !in_memory.into_iter().all(is_scratch),
             is_behind_traefik: keys(&config["Labels"]).any(|key| key.starts_with("traefik.")),

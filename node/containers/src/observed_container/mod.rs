@@ -1,6 +1,7 @@
 //! What a container does, according to the engine, and how it is stopped and removed.
 
 pub(crate) mod check;
+pub(crate) mod check_schedule;
 mod declared;
 pub(crate) mod health_history;
 pub(crate) mod manual_changes;
@@ -191,8 +192,7 @@ impl ObservedContainer {
     /// Reads the engine's answer to the inspection of a container.
     pub(crate) fn new(container: &Value) -> Self {
         let (state, config) = (&container["State"], &container["Config"]);
-        let failures = config["Healthcheck"]["Retries"].as_i64();
-        let failures = failures.filter(|failures| *failures > 0).unwrap_or(CHECK_FAILURES_MAX);
+        let failures = failures_max(config);
         let grace_period = config["StopTimeout"].as_i64();
         let grace_period =
             grace_period.map_or(defaults::STOP_GRACE_PERIOD.as_secs(), i64::unsigned_abs);
@@ -248,6 +248,12 @@ fn ignore_missing(result: Result<(), EngineError>) -> Result<(), EngineError> {
         Err(error) if error.is_not_found() => Ok(()),
         result => result,
     }
+}
+
+/// Returns after how many failed health checks in a row a container is unhealthy.
+fn failures_max(config: &Value) -> i64 {
+    let retries = config["Healthcheck"]["Retries"].as_i64();
+    retries.filter(|retries| *retries > 0).unwrap_or(CHECK_FAILURES_MAX)
 }
 
 /// Returns the phase of a container that is unhealthy after this number of failed checks.

@@ -1,11 +1,13 @@
 //! Pauses the containers that write to some volumes, so that a backup can copy what a power cut would leave.
 
-mod freezer;
+pub(crate) mod control_group;
+pub(crate) mod record;
+mod starting_commands;
 pub mod thawer;
 
 use std::{
-    collections::BTreeSet,
     fs,
+    future::pending,
     path::{Path, PathBuf},
     rc::Rc,
     time::Duration,
@@ -17,16 +19,27 @@ use protocol::{
     project_path::FILE_NAME,
     swarm::{FolderState, LocalVolume},
 };
+use time::OffsetDateTime;
+use tokio::time::{sleep, timeout};
 
-use self::thawer::{ThawOrder, Thawer};
+use self::{
+    control_group::ControlGroup,
+    starting_commands::cancel_starting_commands,
+    thawer::{PauseOrder, Thawer},
+};
 use crate::{
-    CALL_TIMEOUT, EngineVolumes, NodeEngine,
+    EngineVolumes, NodeEngine, RETRY_DELAY,
     mounts::{
         journal_download::UsedFile,
         journal_folder::{FileAtExit, JournalFolder},
     },
+    observed_container::ObservedContainer,
     volume_writers::{Writer, list_writers},
 };
+
+/// How long a pause waits for a gap between health checks. Several containers may never have one in common.
+const GAP_TIMEOUT: Duration = Duration::from_secs(30);
+const GAP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The writers of some volumes while they are paused. Dropping this continues them.
 pub struct PausedWriters {
@@ -34,53 +47,106 @@ pub struct PausedWriters {
     volumes: Vec<LocalVolume>,
     /// All writers, in the states that they must keep until the copy is complete.
     writers: Vec<Writer>,
-    /// Those that were running. A container that an operator has paused stays paused.
-    paused_ids: Vec<String>,
-    /// Only `thaw` takes it.
-    thawer: Option<Thawer>,
+    /// The groups of those that were running. A container that an operator has paused stays paused.
+    groups: Vec<ControlGroup>,
+    thawer: Thawer,
 }
 
 impl EngineVolumes {
+    /// Waits until a pause of this length would make no writer of some volumes unhealthy. The runtime fails each health
+    /// check that starts in a frozen container.
+    pub async fn await_gap_between_checks(
+        &self,
+        volumes: &[LocalVolume],
+        pause: Duration,
+    ) -> Result<(), StorageError> {
+        let writers = list_writers(&self.node, volumes).await?;
+
+        let gap = async {
+            while is_decisive_check_near(&self.node, &writers, pause).await {
+                sleep(GAP_POLL_INTERVAL).await;
+            }
+        };
+        timeout(GAP_TIMEOUT, Box::pin(gap)).await.ok();
+        Ok(())
+    }
+
     /// Pauses the containers that write to some volumes, for at most `limit`.
     pub async fn pause_writers(
         &self,
         volumes: &[LocalVolume],
         limit: Duration,
     ) -> Result<PausedWriters, StorageError> {
-        // Only root can cancel a starting command, which would keep the engine from ending the pause.
+        // Only root can freeze a control group of the engine.
         if !geteuid().is_root() {
             return Err(StorageError("the swarmd of the node does not run as root".to_owned()));
         }
 
-        let mut writers = list_writers(&self.node, volumes).await?;
+        let pauses = &self.node.pauses;
+        pauses.end_inherited(&self.node.engine).await?;
 
-        let mut paused_ids = Vec::new();
-        for writer in writers.iter_mut().filter(|writer| writer.state == "running") {
-            "paused".clone_into(&mut writer.state);
-            paused_ids.push(writer.id.clone());
+        let writers = list_writers(&self.node, volumes).await?;
+        let mut groups = Vec::new();
+        for writer in writers.iter().filter(|writer| writer.state == "running") {
+            groups.push(find_group(&self.node, &writer.id).await?);
         }
 
-        let order = ThawOrder {
-            address: self.node.config.engine.clone(),
-            limit,
-            container_ids: paused_ids.clone(),
-        };
-        let thawer = Thawer::start(&order)
-            .map_err(|error| StorageError(format!("cannot start swarm-thaw: {error}")))?;
-        self.node.paused_for_backup.borrow_mut().extend(paused_ids.clone());
-        let paused = PausedWriters {
+        let order = PauseOrder { limit, groups };
+        pauses
+            .begin(&order.groups)
+            .map_err(|error| StorageError(format!("cannot record the pause: {error}")))?;
+        let thawer = Thawer::start(&order).map_err(|error| {
+            pauses.end(&order.groups);
+            pauses.remove();
+            StorageError(format!("cannot start swarm-thaw: {error}"))
+        })?;
+
+        let mut paused = PausedWriters {
             node: self.node.clone(),
             volumes: volumes.to_vec(),
             writers,
-            paused_ids,
-            thawer: Some(thawer),
+            groups: order.groups,
+            thawer,
         };
-
-        for id in &paused.paused_ids {
-            freezer::pause(&self.node.engine, id).await?;
+        if let Err(error) = paused.thawer.await_freeze().await {
+            paused.thawer.finish().await;
+            return Err(StorageError(format!("cannot freeze the containers: {error}")));
         }
         Ok(paused)
     }
+}
+
+/// Ends the pause that an earlier daemon has left. Never returns, because its supervisor would start it again.
+pub(crate) async fn end_inherited_pause(node: Rc<NodeEngine>) {
+    while node.pauses.end_inherited(&node.engine).await.is_err() {
+        sleep(RETRY_DELAY).await;
+    }
+    pending::<()>().await;
+}
+
+/// Whether a pause that begins now would fail the check that makes a writer unhealthy.
+async fn is_decisive_check_near(node: &NodeEngine, writers: &[Writer], pause: Duration) -> bool {
+    for writer in writers.iter().filter(|writer| writer.state == "running") {
+        let container = ObservedContainer::look(&node.engine, &writer.id).await.ok().flatten();
+        let Some(check) = container.and_then(|container| container.check) else { continue };
+
+        if check.schedule.should_delay_pause(OffsetDateTime::now_utc(), pause) {
+            return true;
+        }
+    }
+    false
+}
+
+async fn find_group(node: &NodeEngine, container_id: &str) -> Result<ControlGroup, StorageError> {
+    let container = ObservedContainer::look(&node.engine, container_id).await?;
+    let Some(running) = container.filter(ObservedContainer::is_running) else {
+        return Err(StorageError("a container has ended before the pause".to_owned()));
+    };
+
+    ControlGroup::find(&running.status).map_err(|error| {
+        let name = &running.settings.name;
+        StorageError(format!("cannot find the control group of {name}: {error}"))
+    })
 }
 
 impl PausedWriters {
@@ -97,8 +163,11 @@ impl PausedWriters {
         let state = FileAtExit::Unchanged { modified: file.modified().map_err(uncopied)? };
         let folder = JournalFolder::new(folder.to_owned());
 
-        for writer in self.writers.iter().filter(|writer| writer.state == "paused") {
+        let has_processes = |writer: &&Writer| matches!(&*writer.state, "running" | "paused");
+        for writer in self.writers.iter().filter(has_processes) {
             for (target, _) in writer.volumes.iter().filter(|(_, name)| **name == volume.name) {
+                cancel_starting_commands(&writer.id).await;
+
                 let used = UsedFile { target: target.clone(), folder: folder.clone(), state };
                 if used.save_journals(&self.node.engine, &writer.id).await.map_err(uncopied)? {
                     check_not_replaced(volume)?;
@@ -112,18 +181,14 @@ impl PausedWriters {
     /// Continues the containers. Fails if any could write since the pause has begun, so that a copy is worthless.
     pub async fn thaw(mut self) -> Result<(), StorageError> {
         let writers = list_writers(&self.node, &self.volumes).await;
+        // A container that is killed or restarted loses its group, or is thawed by its runtime.
+        let are_still_frozen = self.groups.iter().all(ControlGroup::is_frozen);
 
-        let thawer = self.thawer.take().expect("it is taken only here");
-        if let Err(error) = thawer.finish().await {
-            tracing::warn!(%error, "swarm-thaw has failed, continuing the containers");
-            if !thawer::thaw(&self.node.engine, &self.paused_ids, CALL_TIMEOUT).await {
-                return Err(StorageError("the engine does not continue the containers".to_owned()));
-            }
-        }
+        self.thawer.finish().await;
 
-        if writers? != self.writers {
+        if !are_still_frozen || writers? != self.writers {
             return Err(StorageError(
-                "a container has started or continued during the copy".to_owned(),
+                "a container has started, continued or ended during the copy".to_owned(),
             ));
         }
         Ok(())
@@ -132,8 +197,18 @@ impl PausedWriters {
 
 impl Drop for PausedWriters {
     fn drop(&mut self) {
-        let own_ids = BTreeSet::from_iter(&self.paused_ids);
-        self.node.paused_for_backup.borrow_mut().retain(|id| !own_ids.contains(id));
+        let pauses = &self.node.pauses;
+
+        match self.thawer.has_thawed() {
+            Some(true) => pauses.remove(),
+            Some(false) => {
+                tracing::warn!("swarm-thaw has failed, continuing the containers");
+                pauses.thaw_and_remove(&self.groups);
+            }
+            // It thaws them when its input ends. The record stays, in case it is killed before.
+            None => {}
+        }
+        pauses.end(&self.groups);
     }
 }
 

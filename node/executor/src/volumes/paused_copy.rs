@@ -28,6 +28,9 @@ const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this time, the writers continue whatever happens.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
+/// What a pause is expected to take beyond twice the time of its trial copy.
+const PAUSE_MARGIN: Duration = Duration::from_secs(2);
+
 /// The time for the asynchronous writes that a program has begun before its pause, as with `O_DIRECT`. The program has seen none of
 /// them succeed, so the copy may have any of them, as after a power cut.
 const SETTLE_DELAY: Duration = Duration::from_millis(100);
@@ -91,9 +94,14 @@ impl NodeVolumes {
         on_disk(&scratch.path, create_empty).await?;
 
         let copies = self.prepare_copies(volumes, &scratch.path).await?;
+        let trial_began = Instant::now();
         timeout(TRIAL_TIMEOUT, make_trial_copies(&copies)).await.map_err(|_| {
             StorageError(format!("a copy of the data takes more than {TRIAL_TIMEOUT:?}"))
         })??;
+
+        let expected_pause = 2 * trial_began.elapsed() + PAUSE_MARGIN;
+        let found = Vec::from_iter(copies.iter().map(|copy| copy.volume.clone()));
+        containers.await_gap_between_checks(&found, expected_pause).await?;
 
         let began = Instant::now();
         let copied =

@@ -3,6 +3,7 @@
 use std::{
     env, fs,
     os::unix::fs::PermissionsExt,
+    path::PathBuf,
     process::{Child, Command, Stdio},
     thread,
     time::Duration,
@@ -15,7 +16,7 @@ use nix::{
 
 use super::project_machine::Machine;
 use crate::{
-    daemon::{eventually, eventually_after, swarmctl},
+    daemon::{eventually, eventually_after, processes, swarmctl},
     docker_engine::IMAGE,
     volume_data::assert_has,
 };
@@ -86,14 +87,22 @@ fn exported_number(machine: &Machine, file: &str) -> u64 {
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn export_has_the_files_of_one_moment_without_a_restart() {
-    let machine = deploy("volumes: [data:/data]");
+    let check = "healthcheck: {test: 'true', interval: 5s, retries: 1}";
+    let machine = deploy(&format!("{check}, volumes: [data:/data]"));
     let started = start_time(&machine);
     let container = machine.container("web");
     let writer = "while :; do n=$((n+1)); echo $n 1<>/data/first; echo $n 1<>/data/second; done";
     machine.engine.try_words(&["exec", "--detach", &container, "sh", "-c", writer]).expect("exec");
     eventually("a commit", || machine.engine.try_shell(&container, "test -s /data/second"));
+    eventually("a healthy container", || check_healthy(&machine, &container));
 
     assert_eq!(machine.run(EXPORT).trim(), "");
+
+    // Traefik drops a container that its engine calls unhealthy, as it does after `docker pause`.
+    check_healthy(&machine, &container).expect("it keeps its health");
+    let events = machine.engine.docker("events --since 1h --until=-1s --format {{.Action}}");
+    assert_has(&events, "health_status: healthy");
+    assert!(!events.contains("pause") && !events.contains("unhealthy"), "{events}");
 
     let second = exported_number(&machine, "second");
     assert!([second, second + 1].contains(&exported_number(&machine, "first")));
@@ -172,7 +181,7 @@ fn pause_ends_although_commands_keep_starting_in_the_container() {
             }
         });
 
-        // The engine refuses the commands that come during a pause.
+        // The runtime refuses the commands that come during a pause.
         while !backups.is_finished() {
             machine.engine.try_docker(&format!("exec --detach {container} true")).ok();
         }
@@ -185,12 +194,53 @@ fn containers_continue_if_the_daemon_is_killed_during_their_pause() {
     let mut machine = deploy("volumes: [data:/data]");
     let container = machine.container("web");
     let mut backup = begin_backup_that_hangs_in_its_pause(&mut machine, &container);
-    assert!(!machine.run("ps").contains("paused"));
+    let tasks = machine.run("ps");
+    assert!(!tasks.contains("paused") && !tasks.contains("frozen"), "{tasks}");
 
     machine.manager.kill();
 
-    eventually("the end of the pause", || check_state(&machine, &container, "running"));
+    eventually("the end of the pause", || check_freezer(&machine, &container, Freezer::Thawed));
     assert!(!backup.wait().expect("it ends").success());
+
+    // The record of that pause is left, and must not end the pause of an operator.
+    machine.engine.docker(&format!("pause {container}"));
+    machine.manager.launch();
+
+    await_problem(&machine, "the container is paused");
+    check_freezer(&machine, &container, Freezer::Frozen).expect("it stays paused");
+    machine.engine.docker(&format!("unpause {container}"));
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn next_daemon_ends_a_pause_whose_thawer_was_killed_too() {
+    let mut machine = deploy("volumes: [data:/data]");
+    let container = machine.container("web");
+    let started = start_time(&machine);
+    let mut backup = begin_backup_that_hangs_in_its_pause(&mut machine, &container);
+
+    kill(thawer_of(&machine, &container), Signal::SIGKILL).expect("the thawer runs");
+    machine.manager.kill();
+    assert!(!backup.wait().expect("it ends").success());
+    check_freezer(&machine, &container, Freezer::Frozen).expect("nothing has ended the pause");
+
+    machine.manager.launch();
+
+    eventually("the end of the pause", || check_freezer(&machine, &container, Freezer::Thawed));
+    assert_eq!(start_time(&machine), started);
+
+    // A freeze without a record is not the daemon's to end.
+    machine.manager.kill();
+    let switch = FreezerSwitch::of(&machine, &container);
+    fs::write(&switch.file, switch.frozen).expect("the group exists");
+    machine.manager.launch();
+
+    await_problem(&machine, "the container is frozen");
+    fs::write(&switch.file, switch.thawed).expect("the group exists");
+    eventually("a task without a remark", || {
+        let tasks = machine.manager.try_swarmctl("service ps shop_web --no-trunc")?;
+        if tasks.contains("frozen") { Err(tasks) } else { Ok(()) }
+    });
 }
 
 #[test]
@@ -204,7 +254,7 @@ fn containers_continue_at_the_limit_if_the_daemon_hangs_during_their_pause() {
     kill(daemon, Signal::SIGSTOP).expect("the daemon runs");
 
     eventually_after(PAUSE_MAX, "the end of the pause", || {
-        check_state(&machine, &container, "running")
+        check_freezer(&machine, &container, Freezer::Thawed)
     });
 
     kill(daemon, Signal::SIGCONT).expect("the daemon exists");
@@ -232,9 +282,74 @@ fn new_folder_is_not_saved_while_a_container_runs_on_the_old_one() {
     );
 }
 
-fn check_state(machine: &Machine, container: &str, wanted: &str) -> Result<(), String> {
-    let state = machine.engine.inspect(container)["State"]["Status"].to_string();
-    if state.contains(wanted) { Ok(()) } else { Err(state) }
+fn check_healthy(machine: &Machine, container: &str) -> Result<(), String> {
+    let health = machine.engine.inspect(container)["State"]["Health"].take();
+    if health["Status"] == "healthy" { Ok(()) } else { Err(health.to_string()) }
+}
+
+#[derive(Clone, Copy)]
+enum Freezer {
+    Frozen,
+    Thawed,
+}
+
+/// The file that freezes the control group of a container, with its values.
+struct FreezerSwitch {
+    file: PathBuf,
+    frozen: &'static str,
+    thawed: &'static str,
+}
+
+impl FreezerSwitch {
+    fn of(machine: &Machine, container: &str) -> Self {
+        let pid = machine.engine.inspect(container)["State"]["Pid"].to_string();
+        let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).expect("the container runs");
+
+        if let Some((_, path)) = groups.lines().find_map(|line| line.split_once(":freezer:")) {
+            let file = format!("/sys/fs/cgroup/freezer{path}/freezer.state").into();
+            return Self { file, frozen: "FROZEN", thawed: "THAWED" };
+        }
+
+        let path = groups.lines().find_map(|line| line.strip_prefix("0::")).expect("a group");
+        Self {
+            file: format!("/sys/fs/cgroup{path}/cgroup.freeze").into(),
+            frozen: "1",
+            thawed: "0",
+        }
+    }
+}
+
+/// Asks the kernel, because the engine does not know of the pause of a backup.
+fn check_freezer(machine: &Machine, container: &str, wanted: Freezer) -> Result<(), String> {
+    let switch = FreezerSwitch::of(machine, container);
+    let wanted = match wanted {
+        Freezer::Frozen => switch.frozen,
+        Freezer::Thawed => switch.thawed,
+    };
+
+    let state = fs::read_to_string(&switch.file).expect("the group exists");
+    if state.trim() == wanted { Ok(()) } else { Err(state) }
+}
+
+/// Returns the `swarm-thaw` that has frozen this container. Other tests have theirs.
+fn thawer_of(machine: &Machine, container: &str) -> Pid {
+    let inspected = machine.engine.inspect(container);
+    let id = inspected["Id"].as_str().expect("an ID");
+
+    let thawers =
+        processes(|command| matches!(command, ["swarm-thaw", _, group] if group.contains(id)));
+    Pid::from_raw(*thawers.first().expect("a thawer"))
+}
+
+/// Waits until `cluster status` fails for the service, and its task has this remark.
+fn await_problem(machine: &Machine, remark: &str) {
+    eventually(remark, || {
+        let tasks = machine.manager.try_swarmctl("service ps shop_web --no-trunc")?;
+        match machine.try_run("cluster status") {
+            Err(status) if status.contains("unhealthy") && tasks.contains(remark) => Ok(()),
+            Ok(status) | Err(status) => Err(format!("{status}{tasks}")),
+        }
+    });
 }
 
 /// Returns the running `swarmctl` once the container is paused.
@@ -245,7 +360,7 @@ fn begin_backup_that_hangs_in_its_pause(machine: &mut Machine, container: &str) 
     command.current_dir(machine.folder.path()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let backup = command.spawn().expect("swarmctl starts");
 
-    eventually("the pause", || check_state(machine, container, "paused"));
+    eventually("the pause", || check_freezer(machine, container, Freezer::Frozen));
     backup
 }
 

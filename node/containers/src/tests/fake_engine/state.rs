@@ -227,11 +227,6 @@ impl State {
                 self.exit(name, 143);
                 self.emit(name, "stop");
             }
-            ("POST", ["pause"]) => {
-                self.set_state(name, json!({ "Status": "paused", "Paused": true }));
-                self.emit(name, "pause");
-                return (204, Value::Null);
-            }
             ("DELETE", []) => {
                 self.emit(name, "destroy");
                 self.containers.remove(name);
