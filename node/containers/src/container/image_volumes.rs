@@ -79,7 +79,9 @@ impl TaskContainer {
     /// other statuses stay small.
     pub(crate) fn container_status(&self) -> Option<ContainerStatus> {
         let mut status = self.observation.last.borrow().as_ref()?.status.clone();
-        status.is_unhealthy = self.unhealthy.remark().is_some() || self.observation.is_halted();
+        // `docker pause` does not count, because an update would take it for a failure and roll back.
+        status.is_unhealthy =
+            self.unhealthy.remark().is_some() || self.observation.frozen_remark().is_some();
         status.set_stop_reason(self.own_stop.reason());
         status.is_ended_from_outside = self.runs.is_ended_from_outside.get();
 

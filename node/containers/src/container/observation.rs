@@ -37,18 +37,12 @@ pub(super) struct Observation {
 }
 
 impl Observation {
-    /// Returns what the status says about a container that is frozen without a reason.
+    /// Returns what the status says about a container that is frozen outside a backup.
     pub(super) fn frozen_remark(&self) -> Option<String> {
         match self.freeze.borrow().as_ref()? {
             FreezeEffect::Excused => None,
             FreezeEffect::Reported(remark) => Some(remark.clone()),
         }
-    }
-
-    /// Whether the container serves nobody, because something else than a backup has paused or frozen it.
-    pub(super) fn is_halted(&self) -> bool {
-        let is_paused = self.last.borrow().as_ref().is_some_and(|last| last.settings.is_paused);
-        is_paused || self.frozen_remark().is_some()
     }
 }
 

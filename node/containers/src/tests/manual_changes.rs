@@ -128,10 +128,9 @@ fn harmless_changes_are_shown_until_they_are_undone() {
             let is_shown =
                 matches!(&shown, ExecutorError::Temporary(text) if text.ends_with(expected));
             assert!(is_shown, "{shown:?}");
-            assert_eq!(controller.container_status().unwrap().is_unhealthy, action == "pause");
+            assert!(!controller.container_status().unwrap().is_unhealthy, "{action}");
             let cleared = ExecutorError::InProgress("started".to_owned());
             assert_eq!(wait_during(&controller, || change(&undone)).await, cleared);
-            assert!(!controller.container_status().unwrap().is_unhealthy);
             // The stored status may show a change that was undone while no daemon ran.
             node.restart_daemon();
             let controller = node.controller(&task("t"));

@@ -206,7 +206,7 @@ fn containers_continue_if_the_daemon_is_killed_during_their_pause() {
     machine.engine.docker(&format!("pause {container}"));
     machine.manager.launch();
 
-    await_problem(&machine, "the container is paused");
+    await_remark(&machine, "the container is paused");
     check_freezer(&machine, &container, Freezer::Frozen).expect("it stays paused");
     machine.engine.docker(&format!("unpause {container}"));
 }
@@ -235,7 +235,12 @@ fn next_daemon_ends_a_pause_whose_thawer_was_killed_too() {
     fs::write(&switch.file, switch.frozen).expect("the group exists");
     machine.manager.launch();
 
-    await_problem(&machine, "the container is frozen");
+    await_remark(&machine, "the container is frozen");
+    eventually("a problem", || match machine.try_run("cluster status") {
+        Err(status) if status.contains("unhealthy") => Ok(()),
+        Ok(status) | Err(status) => Err(status),
+    });
+
     fs::write(&switch.file, switch.thawed).expect("the group exists");
     eventually("a task without a remark", || {
         let tasks = machine.manager.try_swarmctl("service ps shop_web --no-trunc")?;
@@ -341,14 +346,11 @@ fn thawer_of(machine: &Machine, container: &str) -> Pid {
     Pid::from_raw(*thawers.first().expect("a thawer"))
 }
 
-/// Waits until `cluster status` fails for the service, and its task has this remark.
-fn await_problem(machine: &Machine, remark: &str) {
+/// Waits until the status of the task has this remark.
+fn await_remark(machine: &Machine, remark: &str) {
     eventually(remark, || {
         let tasks = machine.manager.try_swarmctl("service ps shop_web --no-trunc")?;
-        match machine.try_run("cluster status") {
-            Err(status) if status.contains("unhealthy") && tasks.contains(remark) => Ok(()),
-            Ok(status) | Err(status) => Err(format!("{status}{tasks}")),
-        }
+        if tasks.contains(remark) { Ok(()) } else { Err(tasks) }
     });
 }
 
