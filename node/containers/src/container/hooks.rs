@@ -59,6 +59,8 @@ impl TaskContainer {
             return Ok(());
         };
 
+        // The runtime starts no command in a frozen container.
+        self.node.pauses.await_end(&container.status.container_id).await;
         self.run_hooks(HookPhase::PreStop, &container, stop::hooks_timeout(container.grace_period))
             .await
     }

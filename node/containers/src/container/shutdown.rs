@@ -88,6 +88,11 @@ impl TaskContainer {
     pub(super) async fn stop(&self) -> Result<(), ExecutorError> {
         let stop = async || {
             let Some(container) = self.look().await? else { return Ok(()) };
+            if container.is_running() {
+                // A frozen program cannot handle its stop signal, so the engine would kill it after the grace period.
+                self.node.pauses.await_end(&container.status.container_id).await;
+            }
+
             match self.shutdown.manner().grace_seconds {
                 Some(seconds) if container.is_running() => {
                     container.stop_within(&self.node.engine, seconds).await?

@@ -167,7 +167,7 @@ fn path_in_hierarchy<'m>(memberships: &'m str, controller: &str) -> Option<&'m s
 #[cfg(test)]
 impl ControlGroup {
     /// Creates a frozen group of plain files in `parent`.
-    pub(super) fn frozen_in(parent: &Path, container_id: &str) -> Self {
+    pub(crate) fn frozen_in(parent: &Path, container_id: &str) -> Self {
         let folder = parent.join(container_id);
         fs::create_dir(&folder).unwrap();
         fs::write(folder.join("cgroup.freeze"), "1\n").unwrap();

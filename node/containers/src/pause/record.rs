@@ -5,10 +5,12 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
     path::PathBuf,
+    time::Duration,
 };
 
 use bollard::query_parameters::ListContainersOptions;
 use time::OffsetDateTime;
+use tokio::time::sleep;
 
 use super::control_group::{ControlGroup, thaw_all};
 use crate::{
@@ -19,6 +21,8 @@ use crate::{
 
 /// How long the end of a pause is remembered, so that the containers of the past are forgotten.
 const RETENTION: time::Duration = time::Duration::DAY;
+
+const END_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LastPause {
@@ -48,7 +52,7 @@ impl PauseRecord {
     }
 
     /// Records a pause before it begins. The disk may write that later: a power failure ends all containers.
-    pub(super) fn begin(&self, groups: &[ControlGroup]) -> io::Result<()> {
+    pub(crate) fn begin(&self, groups: &[ControlGroup]) -> io::Result<()> {
         fs::write(&self.file, serde_json::to_vec(groups)?)?;
 
         self.note(groups, LastPause::Ongoing);
@@ -56,7 +60,7 @@ impl PauseRecord {
     }
 
     /// Notes that no backup needs these groups frozen any longer.
-    pub(super) fn end(&self, groups: &[ControlGroup]) {
+    pub(crate) fn end(&self, groups: &[ControlGroup]) {
         let now = OffsetDateTime::now_utc();
         self.note(groups, LastPause::Ended(now));
 
@@ -104,6 +108,13 @@ impl PauseRecord {
     /// Whether a backup has frozen a container, or is about to.
     pub(crate) fn is_ongoing(&self, container_id: &str) -> bool {
         self.last_pauses.borrow().get(container_id) == Some(&LastPause::Ongoing)
+    }
+
+    /// Waits until no backup keeps a container frozen.
+    pub(crate) async fn await_end(&self, container_id: &str) {
+        while self.is_ongoing(container_id) {
+            sleep(END_POLL_INTERVAL).await;
+        }
     }
 
     /// Whether a pause may be why the health checks of a container have failed since this time.

@@ -1,6 +1,7 @@
 //! Tests of the Docker executor with a fake engine.
 
 mod answers;
+mod backup_pauses;
 mod budget;
 mod cleanup;
 mod conditions;
