@@ -368,6 +368,21 @@ mod tests {
     }
 
     #[test]
+    fn volume_of_a_further_replica_is_not_unclaimed() {
+        let first = protocol::anonymous_volume::name_in_files("shop", "web", "/data");
+        let unclaimed_volumes = vec![format!("{first}-2")];
+        let cluster =
+            DataSnapshot { project: "shop".into(), unclaimed_volumes, ..Default::default() };
+        let mut spec = mounting(&first);
+        spec.annotations.get_or_insert_default().name = "shop_web".into();
+        let facts = DataFacts { origin: Some(ProjectOrigin::default()), ..Default::default() };
+
+        let plan = plan_data(&[&spec], &[], &facts, &Running::new(), &cluster);
+
+        assert!(plan.findings.is_empty(), "{:?}", plan.findings);
+    }
+
+    #[test]
     fn files_decide_only_for_their_own_services_which_volumes_are_external() {
         let external_volumes = ["kept", "now-own", "unused"].map(str::to_owned).to_vec();
         let mut record = ProjectData { external_volumes, ..Default::default() };

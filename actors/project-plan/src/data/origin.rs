@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use protocol::{
+    anonymous_volume::is_in_series,
     finding::{Finding, FindingCode},
     image_volume::VolumeOwner,
     remedy,
@@ -220,7 +221,11 @@ fn earlier_volume_for<'e>(
 fn name_unclaimed_volumes(plan: &mut DataPlan, cluster: &DataSnapshot) {
     let has_new_volume = !plan.record.own_volumes.is_empty();
     let is_missed = |volume: &&String| {
-        let is_used = plan.record.uses.iter().any(|one| one.location == **volume);
+        let is_used = plan.record.uses.iter().any(|one| {
+            let is_of_replica =
+                one.is_anonymous(&cluster.project) && is_in_series(&one.location, volume);
+            one.location == **volume || is_of_replica
+        });
         !is_used && (has_new_volume || VolumeOwner::of_volume(volume).is_some())
     };
 

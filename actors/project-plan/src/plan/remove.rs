@@ -37,7 +37,12 @@ pub(super) fn plan(
     stages.extend(removal_stages(context, &services, verb.scope()));
 
     if verb.deletes_volumes {
-        let removal = volumes::Removal { services, runs: removed_runs, scope: verb.scope() };
+        let removal = volumes::Removal {
+            services,
+            runs: removed_runs,
+            scope: verb.scope(),
+            keeps_data_of_orphans: verb.keeps_data_of_orphans,
+        };
         let deletion = volumes::plan_deletion(context, &removal)?;
 
         // The container of an ended run would keep its volumes from being deleted.

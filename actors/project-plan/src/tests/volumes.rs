@@ -1,6 +1,7 @@
 //! Which volumes `down --volumes` deletes.
 
 use protocol::{
+    anonymous_volume::name_in_files,
     image_volume::VolumeOwner,
     local_volume::SLOT_SUFFIX,
     swarm::{
@@ -168,4 +169,33 @@ fn image_volume_that_the_next_up_would_mount_is_deleted() {
     request.files.as_mut().unwrap().services.insert("shop_db".into(), ProjectService::default());
 
     assert_eq!(deleted(&request, &project), [left_by_down]);
+}
+
+#[test]
+fn anonymous_volume_of_a_replica_that_was_scaled_away_is_deleted() {
+    let first = name_in_files("shop", "web", "/data");
+    let second = format!("{first}-2");
+    let mut project = shop_with(&[&second]);
+    project.services.push(service("shop_web"));
+    project.record.uses.push(DataUse {
+        service: "shop_web".into(),
+        target: "/data".into(),
+        location: first,
+        ..Default::default()
+    });
+
+    assert_eq!(deleted(&down(Scope::WholeProject, &[]), &project), [second]);
+}
+
+#[test]
+fn volume_of_a_service_that_the_files_lack_is_deleted_only_on_request() {
+    let of_orphan = VolumeOwner::new("shop_web", 1, "web").volume_at("/var");
+    let project = shop_with(&["data", &of_orphan]);
+    let mut request = down(Scope::WholeProject, &[]);
+    assert_eq!(deleted(&request, &project), ["data", of_orphan.as_str()]);
+
+    let Some(Verb::Remove(verb)) = &mut request.verb else { panic!("no removal") };
+    verb.keeps_data_of_orphans = true;
+
+    assert_eq!(deleted(&request, &project), ["data"]);
 }

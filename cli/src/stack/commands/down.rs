@@ -50,7 +50,7 @@ pub(crate) struct DownProject {
     /// Delete the volumes without asking
     #[arg(short, long, requires = "volumes")]
     yes: bool,
-    /// Also stop the containers of `run`. With -f, also remove the services of other compose files
+    /// Also stop the containers of `run`. With -f, also remove the services of other compose files. With -v, also delete the volumes of services that the files lack
     #[arg(long)]
     remove_orphans: bool,
     /// Also remove images from the Docker engine of this machine
@@ -185,6 +185,8 @@ pub(super) async fn run(
     let verb = RemoveVerb {
         scope: scope.into(),
         ends_runs: with_orphans,
+        // The files may lack a service only because another branch is checked out.
+        keeps_data_of_orphans: !with_orphans && flags.services.keys.is_empty(),
         accepted: flags.accept,
         ..Default::default()
     };

@@ -3,8 +3,9 @@
 use compose::{DataSettings, Declared, Stack};
 use prost::Message;
 use protocol::{
+    local_volume::SLOT_SUFFIX,
     swarm::{CommandRequest, Project, ProjectService, command_request::Verb, project::Protection},
-    wire::Service,
+    wire::{Mount, Service},
 };
 use swarm_client::object::service::name;
 
@@ -47,9 +48,17 @@ pub(super) fn project_from_files(stack: &Stack) -> Project {
 
     for service in &stack.services {
         let mounts = service.spec.container().into_iter().flat_map(|container| &container.mounts);
+        // A single replica also owns the anonymous volumes of the replicas that were scaled away.
+        let source_of = |mount: &Mount| {
+            if mount.is_named_by_files(&stack.name, service.spec.name()) {
+                format!("{}{SLOT_SUFFIX}", mount.first_volume())
+            } else {
+                mount.source.clone()
+            }
+        };
         let typed = ProjectService {
             depends_on: service.depends_on.keys().cloned().collect(),
-            volumes: mounts.map(|mount| mount.source.clone()).collect(),
+            volumes: mounts.map(source_of).collect(),
         };
 
         project.services.insert(service.spec.name().to_owned(), typed);
@@ -70,7 +79,7 @@ fn protection(settings: &DataSettings) -> Option<Protection> {
 mod tests {
     use std::path::Path;
 
-    use protocol::{container_option::volume_name, local_volume::SLOT_SUFFIX};
+    use protocol::container_option::volume_name;
 
     use super::*;
 
@@ -94,6 +103,14 @@ mod tests {
         assert!(volumes.contains(&format!("p_{}{SLOT_SUFFIX}", volume_name("a", "/d"))));
         assert!(!volumes.contains(&volume_name("p", "dir")));
         assert_eq!(project.external_volumes, ["shared"]);
+    }
+
+    #[test]
+    fn single_replica_has_the_anonymous_volumes_of_all_slots() {
+        let project = project_of("{services: {a: {image: a, volumes: [/d]}}}");
+
+        let in_all_slots = format!("p_{}{SLOT_SUFFIX}", volume_name("a", "/d"));
+        assert_eq!(project.services["p_a"].volumes, [in_all_slots]);
     }
 
     #[test]

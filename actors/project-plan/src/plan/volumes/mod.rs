@@ -22,6 +22,8 @@ pub(super) struct Removal<'p> {
     pub(super) services: Vec<&'p Service>,
     pub(super) runs: Vec<&'p Service>,
     pub(super) scope: Scope,
+    /// Whether the volumes of the removed services that the files lack must stay.
+    pub(super) keeps_data_of_orphans: bool,
 }
 
 /// What `--volumes` adds to a removal.

@@ -65,6 +65,8 @@ pub(super) struct Ownership<'p> {
     removed_in_files: Vec<VolumeUser<'p>>,
     /// The services of the cluster and of the files that are not removed.
     staying: Vec<VolumeUser<'p>>,
+    /// The removed services that the files lack, and whose data must stay.
+    orphans: Vec<&'p Service>,
 }
 
 impl<'p> Ownership<'p> {
@@ -94,7 +96,8 @@ impl<'p> Ownership<'p> {
         }
 
         let removed = &removal.services;
-        Self { project, files, removed, is_whole_project, removed_in_files, staying }
+        let orphans = spared_orphans(project, files, removal);
+        Self { project, files, removed, is_whole_project, removed_in_files, staying, orphans }
     }
 
     /// Whether the service with a full name is not removed.
@@ -111,6 +114,12 @@ impl<'p> Ownership<'p> {
 
         if let Some(user) = self.staying_user(copy) {
             return CopyFate::Kept(kept(copy, &format!(", because {user} uses it")));
+        }
+
+        if let Some(orphan) = self.orphan_with(volume) {
+            let reason = format!(", because its service {orphan} is not in the compose files");
+            let remedy = format!("to delete it, run {}", removal_command(copy));
+            return CopyFate::Kept(kept(copy, &reason).with_remedy(remedy));
         }
 
         // The files cannot tell who has created a volume with `name:`, which is the same in every project.
@@ -167,10 +176,25 @@ impl<'p> Ownership<'p> {
     fn returns_to(&self, service: &str, volume: &str) -> bool {
         let record = &self.project.record;
         let mut uses = record.uses.iter().filter(|one| one.service == service);
-        let is_anonymous =
-            uses.any(|one| one.location == volume && one.has_name_in_files(&self.project.name));
+        let is_anonymous = uses.any(|one| {
+            is_in_series(&one.location, volume) && one.has_name_in_files(&self.project.name)
+        });
 
         is_anonymous || record.returns_volume_to(service, volume)
+    }
+
+    /// Returns the name of a spared orphan that has data in a volume.
+    fn orphan_with(&self, volume: &str) -> Option<&'p str> {
+        let image_owner = VolumeOwner::of_volume(volume).map(|owner| owner.service_id);
+
+        for &orphan in &self.orphans {
+            let is_of_image = image_owner == Some(orphan.id.as_str());
+            let is_mounted = VolumeUser::deployed(orphan).mounts(volume);
+            if is_of_image || is_mounted || self.returns_to(name(orphan), volume) {
+                return Some(name(orphan));
+            }
+        }
+        None
     }
 
     /// Returns a service that stays, or a container outside the cluster, that uses a copy.
@@ -203,6 +227,25 @@ impl<'p> Ownership<'p> {
         }
         (!writers.is_empty()).then(|| kept(copy, ""))
     }
+}
+
+/// Returns the removed services that the files lack, unless their data is to go too. That of a preview always goes,
+/// because its deployer could not delete it later.
+fn spared_orphans<'p>(
+    project: &DeployedProject,
+    files: &Project,
+    removal: &Removal<'p>,
+) -> Vec<&'p Service> {
+    if !removal.keeps_data_of_orphans || project.record.is_disposable() {
+        return Vec::new();
+    }
+
+    let mut orphans = removal.services.clone();
+    orphans.retain(|service| {
+        // The job of a hook has only the volumes of its service.
+        spec_of(service).hook_owner().is_none() && !files.services.contains_key(name(service))
+    });
+    orphans
 }
 
 /// Says that a volume stays. `reason` is the end of that sentence.
