@@ -64,8 +64,8 @@ pub fn is_dirty(task: &Task, service: &Service, node: Option<&Arc<Node>>) -> boo
     // Registry credentials do not matter once the image is pulled.
     let has_image = task.desired_state <= TaskState::RUNNING
         && (TaskState::READY..=TaskState::RUNNING).contains(&task.status.state);
-    let mut kept = comparable(&task.spec, has_image);
-    let mut asked = comparable(asked, has_image);
+    let mut kept = comparable(&task.spec, has_image, task.slot);
+    let mut asked = comparable(asked, has_image, task.slot);
     if has_no_image_volumes(task) {
         for container in kept.container_mut().into_iter().chain(asked.container_mut()) {
             container.remove_option(KEEP_IMAGE_VOLUMES);
@@ -79,12 +79,18 @@ pub fn is_dirty(task: &Task, service: &Service, node: Option<&Arc<Node>>) -> boo
             && !node.is_some_and(|node| satisfies_constraints(&asked, node)))
 }
 
-fn comparable(spec: &TaskSpec, has_image: bool) -> TaskSpec {
+fn comparable(spec: &TaskSpec, has_image: bool, slot: u64) -> TaskSpec {
     let mut spec = spec.clone();
-    if let Some(container) = spec.container_mut()
-        && has_image
-    {
+    let Some(container) = spec.container_mut() else { return spec };
+
+    if has_image {
         container.pull_options = None;
+    }
+    // Scaling changes how a spec names an anonymous volume, but the first slot keeps the same volume.
+    if slot == 1 {
+        for mount in &mut container.mounts {
+            mount.source = mount.first_volume().to_owned();
+        }
     }
     spec
 }
@@ -136,4 +142,30 @@ pub fn history_up_to(
         left.is_some()
     };
     replaced.into_iter().chain(earlier.cloned()).take(specs_max).take_while(fits).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{
+        local_volume::SLOT_SUFFIX,
+        wire::{ContainerSpec, Mount, task_spec::Runtime},
+    };
+
+    use super::*;
+
+    fn mounting(volume: &str) -> TaskSpec {
+        let mounts = vec![Mount::of_project_volume("shop", volume, "/data")];
+        let runtime = Some(Runtime::Container(ContainerSpec { mounts, ..Default::default() }));
+
+        TaskSpec { runtime, ..Default::default() }
+    }
+
+    #[test]
+    fn volume_for_each_replica_changes_nothing_for_the_first_slot() {
+        let single = mounting("data");
+        let scaled = mounting(&format!("data{SLOT_SUFFIX}"));
+
+        assert_eq!(comparable(&single, true, 1), comparable(&scaled, true, 1));
+        assert_ne!(comparable(&single, true, 2), comparable(&scaled, true, 2));
+    }
 }
