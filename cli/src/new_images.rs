@@ -117,23 +117,29 @@ pub(crate) async fn declared_volumes(
     }
 }
 
-/// Returns those of some paths at which the image of a spec has files, and declares no volume. Returns none if no node
-/// can be asked, or can get the image.
-pub(crate) async fn filled_paths(
+/// What a node has found in an image.
+#[derive(Default)]
+pub(crate) struct SearchedImage {
+    /// Those of the searched paths at which it has files.
+    pub(crate) filled_paths: Vec<String>,
+    pub(crate) declared: Option<ImagePaths>,
+}
+
+/// Searches the image of a spec for files at some paths. Finds nothing if no node can be asked, or can get the image.
+pub(crate) async fn search(
     client: &Client,
     spec: &ServiceSpec,
     paths: Vec<String>,
     manner: PullManner,
-) -> Result<Vec<String>, Error> {
-    let Some(new) = NewImage::of(spec) else { return Ok(Vec::new()) };
+) -> Result<SearchedImage, Error> {
+    let Some(new) = NewImage::of(spec) else { return Ok(SearchedImage::default()) };
     let Some(Fetched::Present(Some(declared))) = manner.wait_for(new.fetch(client, manner)).await?
     else {
-        return Ok(Vec::new());
+        return Ok(SearchedImage::default());
     };
 
-    let mut filled = new.locate(client, paths).await?.filled_paths;
-    filled.retain(|path| !declared.declares(path));
-    Ok(filled)
+    let filled_paths = new.locate(client, paths).await?.filled_paths;
+    Ok(SearchedImage { filled_paths, declared: Some(declared) })
 }
 
 impl<'s> NewImage<'s> {

@@ -22,6 +22,9 @@ const SERVICE_NAME_BYTES_MAX: usize = 63;
 
 const TAR_BLOCK_BYTES: usize = 512;
 
+/// For how many slots of a service the volumes are listed, so that the record of its project stays small.
+const LISTED_SLOTS_MAX: u64 = 100;
+
 /// Returns the name for the anonymous volume that the files give to the first replica of the service `key`.
 pub fn name_in_files(project: &str, key: &str, target: &str) -> String {
     format!("{project}_{}", volume_name(key, target))
@@ -30,11 +33,19 @@ pub fn name_in_files(project: &str, key: &str, target: &str) -> String {
 /// Whether a volume is the anonymous one of any replica. That of the first replica is `first`, and the others have `-2`,
 /// `-3` and so on appended.
 pub fn is_in_series(first: &str, volume: &str) -> bool {
-    match volume.strip_prefix(first) {
-        Some("") => true,
-        Some(rest) => rest.strip_prefix('-').is_some_and(|slot| slot.parse::<u64>().is_ok()),
-        None => false,
+    slot_in_series(first, volume).is_some()
+}
+
+fn slot_in_series(first: &str, volume: &str) -> Option<u64> {
+    match volume.strip_prefix(first)? {
+        "" => Some(1),
+        rest => rest.strip_prefix('-')?.parse().ok(),
     }
+}
+
+/// Whether a service keeps its `last` image if a deployment asks for `wanted`. A name without a digest keeps the pinned one.
+fn is_same_image(last: &str, wanted: &str) -> bool {
+    last.strip_prefix(wanted).is_some_and(|rest| rest.is_empty() || rest.starts_with('@'))
 }
 
 /// Whether a volume has the name that [`name_in_files`] gives to a service with this full name.
@@ -76,6 +87,11 @@ impl Mount {
     pub fn is_named_by_files(&self, project: &str, service: &str) -> bool {
         self.r#type() == Type::Volume
             && has_name_in_files(project, service, &self.target, self.first_volume())
+    }
+
+    /// Whether the engine copies the files of the image into the volume while that is empty.
+    fn takes_files(&self) -> bool {
+        !self.volume_options.as_ref().is_some_and(|options| options.nocopy)
     }
 
     /// Lets the engine create a new volume for each container, and delete it with the container.
@@ -137,22 +153,127 @@ impl ServiceSpec {
         mounts.filter(|mount| mount.is_named_by_files(&facts.project, self.name())).collect()
     }
 
-    /// Returns the mounts of the anonymous volumes that another image has filled. A service that is created again gets
-    /// new ones if its image has files for them. A path that the last image has declared holds data, and is left out.
-    pub fn mounts_of_earlier_image(&self, record: &ProjectData) -> Vec<&Mount> {
-        let Some(container) = self.container() else { return Vec::new() };
+    /// Returns the highest slot that gets a volume of its own from a mount, once the service is started.
+    fn last_slot(&self, mount: &Mount) -> u64 {
+        let mut started = self.clone();
+        started.start();
+
+        let replicas = started.replicas_max().unwrap_or(u64::MAX);
+        if mount.source.ends_with(SLOT_SUFFIX) { replicas } else { replicas.min(1) }
+    }
+
+    /// Returns the volumes that a mount gives to the replicas. That of the first slot is always among them, and stands
+    /// for all those of a job.
+    pub fn volumes_in_slots(&self, mount: &Mount) -> Vec<String> {
+        let first = mount.first_volume();
+        let slots_max = if self.is_job() { 1 } else { LISTED_SLOTS_MAX };
+        let further_slots = 2..=self.last_slot(mount).min(slots_max);
+
+        let mut volumes = vec![first.to_owned()];
+        volumes.extend(further_slots.map(|slot| format!("{first}-{slot}")));
+        volumes
+    }
+
+    /// Whether a replica of the service has a volume, also if it is stopped.
+    pub fn has_replica_with(&self, volume: &str) -> bool {
+        let mut mounts = self.task.iter().flat_map(|task| task.binding_mounts());
+
+        mounts.any(|mount| {
+            let slot = slot_in_series(mount.first_volume(), volume);
+            slot.is_some_and(|slot| slot <= self.last_slot(mount))
+        })
+    }
+
+    /// Returns the mounts whose volumes can be renewed without a flag. A path that the last image has declared holds
+    /// data, and is left out.
+    pub fn renewable_mounts(&self, record: &ProjectData) -> Vec<&Mount> {
         let last_image = record.images.get(self.name());
 
         let mut mounts = self.mounts_named_by_files();
         mounts.retain(|mount| {
-            let first_image = record.first_images.get(mount.first_volume());
-            let takes_files = !mount.volume_options.as_ref().is_some_and(|options| options.nocopy);
-
-            first_image.is_some_and(|first| *first != container.image)
-                && takes_files
-                && !last_image.is_some_and(|image| image.declares(&mount.target))
+            mount.takes_files() && !last_image.is_some_and(|image| image.declares(&mount.target))
         });
         mounts
+    }
+
+    /// Whether another image has filled a volume of a mount, and its replica is created again. If the service is not
+    /// `deployed`, that holds for every replica.
+    pub fn is_outdated_for_new_replica(
+        &self,
+        mount: &Mount,
+        volume: &str,
+        record: &ProjectData,
+        deployed: Option<&Self>,
+    ) -> bool {
+        let Some(container) = self.container() else { return false };
+        let first_image = record.first_image(mount, volume);
+
+        let is_created_again = deployed
+            .is_none_or(|old| self.has_replica_with(volume) && !old.has_replica_with(volume));
+        is_created_again && first_image.is_some_and(|first| *first != container.image)
+    }
+
+    /// Returns the paths at which an anonymous volume may hide the files of the image, if the service gets another
+    /// image than it has had last.
+    pub fn paths_under_new_image(
+        &self,
+        record: &ProjectData,
+        deployed: Option<&Self>,
+    ) -> Vec<String> {
+        let Some(task) = &self.task else { return Vec::new() };
+        let Some(container) = task.container() else { return Vec::new() };
+
+        let deployed_image = deployed.and_then(|old| old.container()).map(|old| &old.image);
+        let last_image = deployed_image.or(record.last_images.get(self.name()));
+        if last_image.is_some_and(|last| is_same_image(last, &container.image)) {
+            return Vec::new();
+        }
+
+        let facts = self.facts();
+        let mut paths = Vec::new();
+        for mount in &container.mounts {
+            let has_had_image =
+                last_image.is_some() || record.first_images.contains_key(mount.first_volume());
+            if has_had_image && mount.takes_files() && self.has_as_anonymous(&facts.project, mount)
+            {
+                paths.push(mount.target.clone());
+            }
+        }
+
+        if last_image.is_some()
+            && task.instructions().keeps_image_volumes()
+            && let Some(declared) = record.images.get(self.name())
+        {
+            paths.extend(declared.paths.iter().filter(|path| !task.has_mount_at(path)).cloned());
+        }
+        paths
+    }
+
+    /// Returns the paths at which a deployment must know whether the image has files, in order to renew a volume or to
+    /// say that it hides them.
+    pub fn paths_to_search(&self, record: &ProjectData, deployed: Option<&Self>) -> Vec<String> {
+        let mut paths = self.paths_under_new_image(record, deployed);
+
+        for mount in self.renewable_mounts(record) {
+            let recorded = record.first_images.keys();
+            let mut volumes = self.volumes_in_slots(mount);
+            volumes.extend(recorded.filter(|one| is_in_series(mount.first_volume(), one)).cloned());
+
+            let may_renew = volumes
+                .iter()
+                .any(|volume| self.is_outdated_for_new_replica(mount, volume, record, deployed));
+            if may_renew && !paths.contains(&mount.target) {
+                paths.push(mount.target.clone());
+            }
+        }
+        paths
+    }
+}
+
+impl ProjectData {
+    /// Returns the image that has filled the volume which a mount gives to one replica.
+    pub fn first_image(&self, mount: &Mount, volume: &str) -> Option<&String> {
+        self.first_images.get(volume).or(self.first_images.get(mount.first_volume()))
     }
 }
 

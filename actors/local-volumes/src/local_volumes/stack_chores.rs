@@ -22,7 +22,7 @@ use protocol::{
     finding::{Finding, FindingCode},
     id::Id,
     stop,
-    swarm::{CompareFolderRequest, LocalVolume, Stack},
+    swarm::{CompareFolderRequest, LocalVolume, Stack, VolumeRenewal},
     wire::node_status::State,
 };
 use tokio::time::{Instant, sleep};
@@ -175,7 +175,7 @@ impl LeaderAccess {
             |view: &View| view.nodes().all(|node| node.status.state() != State::Unknown);
         self.wait_until(REPORT_TIMEOUT, have_reported).await;
 
-        for renewal in &due.chores.renewals {
+        for renewal in due.chores.renewals.iter().filter(|renewal| !renewal.keeps_running) {
             let service = renewal.service.clone();
             let now = self.environment.clock.now();
             self.write(due, move |tx, stack| chores::stop_service(tx, stack, &service, now))
@@ -183,7 +183,7 @@ impl LeaderAccess {
         }
         for renewal in &due.chores.renewals {
             if let Some(copy) = renewal.volumes.first() {
-                return self.renew(due, &renewal.service, copy).await;
+                return self.renew(due, renewal, copy).await;
             }
         }
 
@@ -196,14 +196,17 @@ impl LeaderAccess {
         Ok(ChoreOutcome::AllDone)
     }
 
-    /// Empties a volume of the service `name` once its tasks have stopped.
+    /// Empties a volume of a renewal. If its service is stopped for that, waits for the tasks first.
     async fn renew(
         &self,
         due: &DueChores,
-        name: &str,
+        renewal: &VolumeRenewal,
         copy: &LocalVolume,
     ) -> Result<ChoreOutcome, Error> {
-        if let Some(service) = self.store.view().service_named(name) {
+        let name = renewal.service.as_str();
+        if !renewal.keeps_running
+            && let Some(service) = self.store.view().service_named(name)
+        {
             let deadline = service.task_spec().map(stop::deadline).unwrap_or_default();
             let has_stopped = |view: &View| {
                 view.tasks_of_service(&service.id).all(|task| !is_live(task) || is_lost(view, task))

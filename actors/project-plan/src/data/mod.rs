@@ -333,6 +333,7 @@ fn claim(record: &mut ProjectData, is_own: impl Fn(&DataUse) -> bool) {
 #[cfg(test)]
 mod tests {
     use protocol::{
+        anonymous_volume::name_in_files,
         swarm::ProjectOrigin,
         wire::{ContainerSpec, Mount, TaskSpec, mount::Type, task_spec::Runtime},
     };
@@ -369,7 +370,7 @@ mod tests {
 
     #[test]
     fn volume_of_a_further_replica_is_not_unclaimed() {
-        let first = protocol::anonymous_volume::name_in_files("shop", "web", "/data");
+        let first = name_in_files("shop", "web", "/data");
         let unclaimed_volumes = vec![format!("{first}-2")];
         let cluster =
             DataSnapshot { project: "shop".into(), unclaimed_volumes, ..Default::default() };

@@ -18,7 +18,7 @@ use rollout::{
     plan::{ClusterFacts, wanted_specs},
 };
 
-use crate::data::renewal::renewal_of;
+use crate::data::renewal::{hidden_paths, renewal_of, users_of};
 
 /// Returns the "chores" of a deployment, which are what the leader does beside writing specs: it empties ("renews")
 /// volumes, overwrites files in volumes with uploaded ones, deletes unused secrets and configs, and sets the update
@@ -56,8 +56,11 @@ pub(super) fn plan(
                 let statement = format!("volume {} is emptied", volume.name);
                 findings.push(FindingCode::VolumeRenewed.of_service(&service, statement));
             }
-            chores.renewals.push(VolumeRenewal { service, volumes });
-        } else if let Some(renewal) = renewal_for_new_image(spec, project, cluster, findings) {
+            chores.renewals.push(VolumeRenewal { service, volumes, keeps_running: false });
+        } else if let Some(renewal) =
+            renewal_for_new_image(spec, request, project, cluster, findings)
+        {
+            chores.renewals.extend(stops_of_sharers(&renewal, cluster));
             chores.renewals.push(renewal);
         }
     }
@@ -67,27 +70,70 @@ pub(super) fn plan(
     Ok(chores)
 }
 
-/// Returns the renewal that no flag has asked for, and adds a finding for each of its volumes.
+/// Returns the renewal that no flag has asked for. Adds a finding for each of its volumes, and for each path at which
+/// the service does not get the files of its new image.
 fn renewal_for_new_image(
     spec: &ServiceSpec,
+    request: &DeployStackRequest,
     facts: &ProjectFacts,
     cluster: &ClusterFacts<'_>,
     findings: &mut Vec<Finding>,
 ) -> Option<VolumeRenewal> {
-    // Docker would not continue the rollout.
-    if cluster.has_docker_manager() {
-        return None;
-    }
+    let can_restart = |sharer: &str| {
+        facts.services.contains_key(sharer)
+            && wanted_specs(request).any(|wanted| wanted.name() == sharer)
+            && !cluster.protected_services.contains(sharer)
+            && check_renewal(sharer, cluster).is_ok()
+    };
 
-    let renewal = renewal_of(spec, facts, &cluster.running, &cluster.data)?;
-    for volume in &renewal.volumes {
+    // Docker would not continue the rollout.
+    let renewal = if cluster.has_docker_manager() {
+        None
+    } else {
+        renewal_of(spec, facts, &cluster.running, &cluster.data, can_restart)
+    };
+
+    let renewed = renewal.as_ref().map(|renewal| renewal.volumes.as_slice()).unwrap_or_default();
+    for volume in renewed {
         let statement = format!(
             "volume {} gets the files of the new image, and its earlier files are kept",
             volume.name
         );
         findings.push(FindingCode::VolumeRenewed.of_service(spec.name(), statement));
     }
-    Some(renewal)
+
+    for path in hidden_paths(spec, facts, renewed, &cluster.running, &cluster.data) {
+        let statement =
+            format!("{path} keeps its anonymous volume, which hides the files of the new image");
+        let remedy = "to get those files, and set the data of its anonymous volumes aside, run \
+                      `swarmctl up -V` with the name of the service";
+        findings
+            .push(FindingCode::VolumeKept.of_service(spec.name(), statement).with_remedy(remedy));
+    }
+    renewal
+}
+
+/// Returns a stop for each service that has a renewed volume through `volumes_from`. Its image would otherwise fill
+/// that volume first.
+fn stops_of_sharers(renewal: &VolumeRenewal, cluster: &ClusterFacts<'_>) -> Vec<VolumeRenewal> {
+    let mut stops = Vec::new();
+
+    for copy in &renewal.volumes {
+        for sharer in users_of(&copy.name, &cluster.running) {
+            let volumes = vec![copy.clone()];
+            stops.push(VolumeRenewal { service: sharer.to_owned(), volumes, keeps_running: false });
+        }
+    }
+    stops
+}
+
+/// Lists the renewed copies in the facts of each service that is stopped for them, so that it gets new tasks.
+pub(super) fn add_to_stopped_services(facts: &mut ProjectFacts, chores: &RolloutChores) {
+    for renewal in chores.renewals.iter().filter(|renewal| !renewal.keeps_running) {
+        if let Some(of_service) = facts.services.get_mut(&renewal.service) {
+            of_service.renewed_volumes.clone_from(&renewal.volumes);
+        }
+    }
 }
 
 /// Whether a volume of an image is one that a new service does not get, although it is named after that service.

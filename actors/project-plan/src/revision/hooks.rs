@@ -50,9 +50,10 @@ pub(super) fn stop_writers(
 
         // The leader stops every service in `renewals` before the rollout, in order to empty the listed volumes. An
         // entry without volumes therefore only stops the service.
-        let is_stopped_anyway = chores.renewals.iter().any(|renewal| renewal.service == name);
+        let is_stopped_anyway =
+            chores.renewals.iter().any(|renewal| renewal.service == name && !renewal.keeps_running);
         if !is_stopped_anyway {
-            chores.renewals.push(VolumeRenewal { service: name.to_owned(), volumes: Vec::new() });
+            chores.renewals.push(VolumeRenewal { service: name.to_owned(), ..Default::default() });
             chores.is_preparing = true;
             causes.insert(name.to_owned(), ReplaceCause::StoppedForHooks);
 

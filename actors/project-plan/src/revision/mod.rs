@@ -72,12 +72,13 @@ impl Plan {
         mut request: DeployStackRequest,
         cluster: &ClusterFacts<'_>,
     ) -> Result<Self, String> {
-        let facts = request.facts.clone().unwrap_or_default();
+        let mut facts = request.facts.clone().unwrap_or_default();
 
         // Check the request, and find the HTTP routes that it takes from other stacks and the volumes that it empties.
         let mut findings = check_request(&request, cluster)?;
         let route_holders = takeover::plan(&request, cluster, &mut findings)?;
         let mut chores = chores::plan(&request, cluster, &mut findings)?;
+        chores::add_to_stopped_services(&mut facts, &chores);
         findings.extend(writers::keep_single_writers(&mut request.services, cluster));
 
         // Force new tasks where the spec is the same but, for example, a mounted file was edited. This is the last

@@ -22,7 +22,7 @@ use swarm_client::{
 use super::local_engine;
 use crate::{
     accept,
-    new_images::{self, PullManner},
+    new_images::{self, PullManner, SearchedImage},
     stack::options::DeployOptions,
 };
 
@@ -136,48 +136,61 @@ impl<'p> AnonymousPaths<'p> {
         Ok(images)
     }
 
-    /// Tells the leader for which anonymous volumes of a removed service its new image has files.
+    /// Tells the leader for which anonymous volumes of an earlier image the present one has files.
     pub(super) async fn add_filled_paths(
         &self,
         client: &Client,
         stack: &Stack,
         facts: &mut ProjectFacts,
     ) -> Result<(), Error> {
+        if self.options.is_for_run {
+            return Ok(());
+        }
+
         for spec in stack.services.iter().map(|service| &service.spec) {
-            let deployed = self.running.get(spec.name()).and_then(|service| service.spec.as_ref());
-            if self.options.is_for_run || deployed.is_some_and(|spec| !spec.is_placeholder()) {
+            let name = spec.name();
+            let deployed = self.running.get(name).and_then(|service| service.spec.as_ref());
+            let paths =
+                spec.paths_to_search(&self.record, deployed.filter(|old| !old.is_placeholder()));
+            if paths.is_empty() {
                 continue;
             }
 
-            let mounts = spec.mounts_of_earlier_image(&self.record);
-            let paths = Vec::from_iter(mounts.iter().map(|mount| mount.target.clone()));
-            if !paths.is_empty()
-                && let Some(of_service) = facts.services.get_mut(spec.name())
+            let searched = self.search_image(client, stack, spec, paths).await?;
+            if let Some(of_service) = facts.services.get_mut(name) {
+                of_service.filled_paths = searched.filled_paths;
+            }
+            // The leader must not renew a path that the image declares.
+            if let Some(declared) = searched.declared
+                && let Some(data) = &mut facts.data
             {
-                of_service.filled_paths = self.filled_paths(client, stack, spec, paths).await?;
+                data.images.entry(name.to_owned()).or_insert(declared);
             }
         }
         Ok(())
     }
 
-    async fn filled_paths(
+    async fn search_image(
         &self,
         client: &Client,
         stack: &Stack,
         spec: &ServiceSpec,
         paths: Vec<String>,
-    ) -> Result<Vec<String>, Error> {
+    ) -> Result<SearchedImage, Error> {
         // An image of the cluster comes from this machine, and reaches a node only with a task.
         if image(spec.task.as_ref()).starts_with(cluster_image::PREFIX) {
             let built = stack.builds.get(spec.name()).map(|build| &build.value.image);
-            let Some(local_name) = built.or(named_image(spec)) else { return Ok(Vec::new()) };
-            return Ok(local_engine::filled_paths(local_name, paths).await);
+            let Some(local_name) = built.or(named_image(spec)) else {
+                return Ok(SearchedImage::default());
+            };
+            let filled_paths = local_engine::filled_paths(local_name, paths).await;
+            return Ok(SearchedImage { filled_paths, declared: None });
         }
 
         if self.options.manner.dry_run {
-            return Ok(Vec::new());
+            return Ok(SearchedImage::default());
         }
-        new_images::filled_paths(client, &started(spec), paths, self.pull_manner()).await
+        new_images::search(client, &started(spec), paths, self.pull_manner()).await
     }
 
     fn pull_manner(&self) -> PullManner {

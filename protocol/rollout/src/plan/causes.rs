@@ -8,7 +8,7 @@ pub fn describe_cause(cause: ReplaceCause) -> &'static str {
         ReplaceCause::NoReplacement => "it keeps its tasks",
         ReplaceCause::ChangedSpec => "its spec has changed",
         ReplaceCause::Forced => "--force-recreate",
-        ReplaceCause::RenewedVolumes => "--renew-anon-volumes",
+        ReplaceCause::RenewedVolumes => "an anonymous volume is renewed",
         ReplaceCause::Ended => "it has ended",
         ReplaceCause::EndedReplicas => "only for the replicas that have ended",
         ReplaceCause::FailedUpdate => "its last update has failed",

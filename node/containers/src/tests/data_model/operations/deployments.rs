@@ -66,7 +66,9 @@ impl World {
 
         let image_facts = facts_of_images();
         let renewals = Vec::from_iter(
-            specs.iter().filter_map(|spec| renewal_of(spec, &image_facts, &running, &snapshot)),
+            specs
+                .iter()
+                .filter_map(|spec| renewal_of(spec, &image_facts, &running, &snapshot, |_| false)),
         );
         record_first_images(&mut plan.record, &wanted, &renewals, &facts, &snapshot);
 
