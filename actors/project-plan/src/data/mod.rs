@@ -8,7 +8,7 @@ pub mod renewal;
 mod reserved_ids;
 mod unbound;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
     finding::{Finding, FindingCode},
@@ -57,6 +57,7 @@ fn apply_settings(record: &mut ProjectData, facts: &DataFacts, before: &ProjectD
     if facts.resets_mounts {
         record.relocations.clear();
         record.returned_keys.clear();
+        record.read_only_uses.retain(|one| matches!(one.kind(), Kind::Volume | Kind::ImageVolume));
     }
 }
 
@@ -202,6 +203,7 @@ pub fn record_after_removal(running: &Running, cluster: &DataSnapshot) -> Option
 
     let has_volumes = !record.own_volumes.is_empty()
         || !record.reserved_service_ids.is_empty()
+        || !record.read_only_uses.is_empty()
         || !record.per_node_uses.is_empty();
     let is_needed = record.is_protected || !record.uses.is_empty() || has_volumes;
     is_needed.then_some(record)
@@ -223,6 +225,7 @@ pub fn left_by_update(
 fn with_deployed(running: &Running, cluster: &DataSnapshot) -> ProjectData {
     let mut record = cluster.record.clone();
     record.uses.retain(|one| has_data(one, cluster));
+    record.read_only_uses.retain(|one| has_data(one, cluster));
 
     // A volume that was found and left has no binding. It must stay listed while deployments go on asking the nodes.
     if record.complete_until_unix_nanos.is_none() {
@@ -235,7 +238,9 @@ fn with_deployed(running: &Running, cluster: &DataSnapshot) -> ProjectData {
     let mut users = BTreeSet::from_iter(record.uses.iter().map(|one| &one.service));
     users.extend(record.reserved_service_ids.keys());
     users.extend(record.per_node_uses.iter().map(|one| &one.service));
+    users.extend(record.read_only_uses.iter().map(|one| &one.service));
     record.images.retain(|service, _| users.contains(service));
+    record.programs.retain(|service, _| users.contains(service));
     record.service_files.retain(|service, _| running.contains_key(service));
 
     let mut record = next_record(&record, &deployed_mounts(running, cluster), &[]);
@@ -263,8 +268,32 @@ fn next_record(
     });
 
     add_uses(&mut record, services);
+    record_read_only_uses(&mut record, &before.uses, services, left);
     record_left_uses(&mut record, left);
     record
+}
+
+/// Remembers the `earlier` uses that their services now only read, and forgets those whose paths are written again.
+fn record_read_only_uses(
+    record: &mut ProjectData,
+    earlier: &[DataUse],
+    services: &[ServiceMounts<'_>],
+    left: &[LeftData<'_>],
+) {
+    let by_name = BTreeMap::from_iter(services.iter().map(|service| (service.name, service)));
+    for old in earlier {
+        if by_name.get(old.service.as_str()).is_some_and(|service| service.only_reads(old)) {
+            record.read_only_uses.push(old.clone());
+        }
+    }
+
+    record.read_only_uses.retain(|old| {
+        let mut at_path = record.uses.iter().filter(|new| new.target == old.target);
+        let is_written =
+            at_path.any(|new| new.service == old.service || mounted_path(new) == mounted_path(old));
+
+        !is_written && left.iter().all(|named| named.old != old)
+    });
 }
 
 /// Adds the data that stays behind to a record, and drops the data that is in use again.
@@ -400,5 +429,28 @@ mod tests {
         record_external_volumes(&mut record, &wanted, &facts, &running);
 
         assert_eq!(record.external_volumes, ["added", "kept"]);
+    }
+
+    #[test]
+    fn path_keeps_its_data_while_it_is_read_only() {
+        let mut read_only = mounting("first");
+        read_only.container_mut().unwrap().mounts[0].readonly = true;
+        let mut without_mount = mounting("first");
+        without_mount.container_mut().unwrap().mounts.clear();
+
+        let bound_volumes = [("first".to_owned(), "n1".to_owned())].into();
+        let mut cluster = DataSnapshot { bound_volumes, ..Default::default() };
+        let plan = |deployed: &ServiceSpec, wanted: &ServiceSpec, cluster: &DataSnapshot| {
+            let service = Service { spec: Some(deployed.clone()), ..Default::default() };
+            let running = Running::from([(deployed.name().to_owned(), service)]);
+            plan_data(&[wanted], &[], &DataFacts::default(), &running, cluster)
+        };
+        cluster.record = plan(&mounting("first"), &read_only, &cluster).record;
+
+        for (wanted, losses) in
+            [(mounting("second"), 1), (mounting("first"), 0), (without_mount, 0)]
+        {
+            assert_eq!(plan(&read_only, &wanted, &cluster).findings.len(), losses);
+        }
     }
 }

@@ -8,8 +8,8 @@ use crate::moved_paths::follow_moves;
 
 /// Lets the places of a record follow their folders, and remembers the moves for rollbacks.
 pub(super) fn record_moves(record: &mut ProjectData, moves: &BTreeMap<String, String>) {
-    let locations =
-        record.uses.iter_mut().chain(&mut record.left_uses).map(|one| &mut one.location);
+    let uses = record.uses.iter_mut().chain(&mut record.read_only_uses);
+    let locations = uses.chain(&mut record.left_uses).map(|one| &mut one.location);
     for path in locations.chain(record.moved_folders.values_mut()) {
         follow_moves(path, moves);
     }

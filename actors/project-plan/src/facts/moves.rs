@@ -91,7 +91,8 @@ fn record_volume(
 
 /// Records that the data is in a volume now, so that no deployment takes it for left behind.
 fn record_uses(data: &mut ProjectData, moved: &ProjectPath) {
-    for data_use in data.uses.iter_mut().filter(|one| moved.provides(&one.location)) {
+    let uses = data.uses.iter_mut().chain(&mut data.read_only_uses);
+    for data_use in uses.filter(|one| moved.provides(&one.location)) {
         data_use.set_kind(Kind::SentFolder);
         data_use.subpath = Some(part_of_copy(moved, &data_use.location));
         data_use.location = moved.name();

@@ -38,7 +38,8 @@ pub fn record_return(record: &mut ProjectRecord, returned: &ProjectPath, users: 
     // Record that the data is at the path now, so that no deployment warns that it leaves the volume behind.
     let volume = returned.name();
     let data = record.data.get_or_insert_default();
-    for data_use in data.uses.iter_mut().filter(|data_use| data_use.location == volume) {
+    let uses = data.uses.iter_mut().chain(&mut data.read_only_uses);
+    for data_use in uses.filter(|data_use| data_use.location == volume) {
         let subpath = data_use.subpath.replace(String::new()).unwrap_or_default();
         data_use.location = path_of_part(&returned.path, Path::new(&subpath));
         data_use.set_kind(Kind::NodePath);

@@ -244,7 +244,8 @@ fn named_after<'v>(view: &'v View, project: &str) -> BTreeSet<&'v str> {
 }
 
 pub(super) fn volumes_in(record: &ProjectData) -> impl Iterator<Item = &str> {
-    let used = record.uses.iter().chain(&record.left_uses).map(|one| &one.location);
+    let uses = record.uses.iter().chain(&record.read_only_uses);
+    let used = uses.chain(&record.left_uses).map(|one| &one.location);
     used.chain(&record.own_volumes).map(String::as_str)
 }
 

@@ -15,7 +15,7 @@ use protocol::{
 
 use super::{
     DataSnapshot,
-    uses::{ServiceMounts, is_part_of, is_same_place},
+    uses::{ServiceMounts, is_part_of, is_same_place, program_of},
 };
 
 /// A path that starts without its data.
@@ -60,11 +60,12 @@ pub fn find<'d>(
     };
 
     let mut left = Vec::new();
-    for old in &before.uses {
+    for old in before.uses.iter().chain(&before.read_only_uses) {
+        let was_written = !before.read_only_uses.contains(old);
         let successor = match by_name.get(old.service.as_str()) {
             Some(service) => Some(*service),
             None if staying.contains(&old.service) => None,
-            None => heir(old, services, additions),
+            None => heir(old, before.programs.get(&old.service), services, additions),
         };
         let Some(service) = successor else { continue };
 
@@ -78,7 +79,8 @@ pub fn find<'d>(
                 .filter(|one| one.service != old.service && is_same_place(one, old));
             let other_writers = Vec::from_iter(sharers.filter(|one| goes_on_writing(one)));
 
-            if !loss.stays_in_use(&other_writers) {
+            let matters = was_written || loss.gets_other_data();
+            if matters && !loss.stays_in_use(&other_writers) {
                 left.push(loss);
             }
         }
@@ -87,8 +89,12 @@ pub fn find<'d>(
 }
 
 /// Returns the service that may be a removed one under a new name: it begins to write at or near the path of a use.
+///
+/// Unrelated programs share paths such as `/data`, so there the service must also run the `old_program`, or mount its data.
+/// A path such as `/var/lib/mysql` is evidence enough, because a compatible image can have another name.
 fn heir<'d>(
     old: &DataUse,
+    old_program: Option<&String>,
     services: &'d [ServiceMounts<'d>],
     additions: impl Fn(&'d ServiceMounts<'d>) -> Vec<&'d DataUse>,
 ) -> Option<&'d ServiceMounts<'d>> {
@@ -97,8 +103,18 @@ fn heir<'d>(
             || Path::new(&old.target).starts_with(&new.target)
     };
 
-    let candidates = services.iter().filter(|service| additions(service).iter().any(is_near));
-    candidates.min_by_key(|service| !service.continues(old))
+    let is_specific = |new: &&DataUse| !is_top_level(&old.target) && !is_top_level(&new.target);
+
+    let may_be_heir = |service: &&'d ServiceMounts<'d>| {
+        let is_related = service.has_place_of(old)
+            || old_program.is_none_or(|program| program == program_of(service.spec));
+        additions(service).iter().any(|new| is_near(new) && (is_related || is_specific(new)))
+    };
+    services.iter().filter(may_be_heir).min_by_key(|service| !service.continues(old))
+}
+
+fn is_top_level(path: &str) -> bool {
+    Path::new(path).parent() == Some(Path::new("/"))
 }
 
 /// Returns how the new spec of a `service` loses data, once for each path. `old` says which volume or folder
@@ -205,6 +221,15 @@ impl<'d> LeftData<'d> {
             self.service.has_place_at(self.path) || self.service.has_shifted(self.old);
 
         is_borrowed || (is_still_mounted && !gets_other_data)
+    }
+
+    /// Whether other data takes the place of the old one. Another read-only folder does not count, because such a source comes
+    /// from whichever checkout deploys.
+    fn gets_other_data(&self) -> bool {
+        let replaces_volume =
+            self.old.kind() != Kind::NodePath && self.service.has_place_at(self.path);
+
+        self.cause == LossCause::OtherPlace && (self.new.is_some() || replaces_volume)
     }
 
     pub fn is_due_to_image(&self) -> bool {
@@ -440,5 +465,30 @@ mod tests {
 
         assert_eq!(losses_with(&[&database, &service("backup", &[("own", "/data")])]), 0);
         assert_eq!(losses_with(&[&service("db", &[("own", "/data")]), &backup]), 1);
+    }
+
+    #[test]
+    fn service_with_another_image_is_no_heir_at_a_common_path() {
+        let running = |key: &str, image: &str, target: &str| {
+            let mut spec = service(key, &[(key, target)]);
+            spec.container_mut().unwrap().image = image.into();
+            spec.annotations
+                .get_or_insert_default()
+                .labels
+                .insert(crate::NAMESPACE_LABEL.into(), "shop".into());
+            spec
+        };
+
+        for (old_image, new_image, target, expected) in [
+            ("redis:7", "minio/minio", "/data", 0),
+            ("redis:7", "docker.io/library/redis:8", "/data", 1),
+            ("swarm.invalid/shop-old", "swarm.invalid/shop-new", "/data", 1),
+            ("mysql", "mariadb", "/var/lib/mysql", 1),
+        ] {
+            let old = running("old", old_image, target);
+            let new = running("new", new_image, target);
+
+            assert_eq!(losses(&[&old], &[&new], &DataFacts::default()), expected, "{new_image}");
+        }
     }
 }

@@ -15,7 +15,7 @@ use protocol::{
 
 pub use self::{
     left::LeftData,
-    uses::{ServiceMounts, location_of, mounted_path, normalized},
+    uses::{ServiceMounts, location_of, mounted_path, normalized, program_of},
 };
 use crate::planner::Running;
 
@@ -96,6 +96,10 @@ pub fn add_uses(record: &mut ProjectData, services: &[ServiceMounts<'_>]) {
     for service in services {
         record.uses.extend(service.written.iter().filter(|one| !one.location.is_empty()).cloned());
         record.images.extend(service.image.clone().map(|image| (service.name.to_owned(), image)));
+
+        if !service.written.is_empty() {
+            record.programs.insert(service.name.to_owned(), program_of(service.spec).to_owned());
+        }
     }
 
     record

@@ -6,6 +6,8 @@ use std::{
 };
 
 use protocol::{
+    cluster_image,
+    image::ImageReference,
     image_volume::{VolumeOwner, is_generated_name},
     local_volume::is_system_path,
     swarm::{DataFacts, DataUse, ImagePaths, ProjectData, Sticky, data_use::Kind},
@@ -13,7 +15,7 @@ use protocol::{
 };
 
 use super::DataSnapshot;
-use crate::planner::Running;
+use crate::{NAMESPACE_LABEL, planner::Running};
 
 /// All that one service mounts.
 pub struct ServiceMounts<'s> {
@@ -67,6 +69,19 @@ impl<'n> ImageVolumeNames<'n> {
 /// Returns the volume or the path of a mount. Of the volumes of several slots, the first stands for all.
 pub fn location_of(mount: &Mount) -> &str {
     mount.first_volume()
+}
+
+/// Returns the name of a service's image without its registry and its tag, such as `redis`. The images that a project builds
+/// are named after their services, which says nothing about their programs, so they all have the name of the project.
+pub fn program_of(spec: &ServiceSpec) -> &str {
+    let image = spec.container().map_or("", |container| container.image.as_str());
+    let repository = ImageReference::of(image.trim_start_matches(cluster_image::PREFIX)).name;
+
+    let has_named_image = |project: &&str| {
+        repository.strip_prefix(*project).is_some_and(|rest| rest.starts_with(['-', '_', '/']))
+    };
+    let name = repository.rsplit('/').next().unwrap_or_default();
+    spec.label(NAMESPACE_LABEL).filter(has_named_image).unwrap_or(name)
 }
 
 fn kind_of(mount: &Mount, cluster: &DataSnapshot) -> Kind {
@@ -196,6 +211,15 @@ impl<'s> ServiceMounts<'s> {
         let innermost = around.max_by_key(|own| own.target.len());
 
         innermost.is_some_and(|own| is_part_of(old, own))
+    }
+
+    /// Whether the service still has the place of a use at the same path, but cannot write to it.
+    pub fn only_reads(&self, old: &DataUse) -> bool {
+        let mut mounts = self.spec.container().into_iter().flat_map(|container| &container.mounts);
+        let is_read_only = mounts
+            .any(|mount| mount.readonly && Path::new(&mount.target) == Path::new(&old.target));
+
+        is_read_only && self.continues(old)
     }
 
     /// Whether the service has the place of a use at any path.
