@@ -29,7 +29,7 @@ pub struct PreparedDeployment {
     pub record: ProjectRecord,
     /// The new path of each project folder that has moved, by its old one.
     pub moved_folders: BTreeMap<String, String>,
-    /// The recorded paths on which tasks may start without their data.
+    /// The recorded paths on which tasks may start without their data, and the lost ones that no task mounts any more.
     pub replaced_paths: Vec<String>,
     /// The recorded paths of the client's node that are folders without any entry.
     pub empty_paths: Vec<String>,

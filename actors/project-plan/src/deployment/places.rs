@@ -14,6 +14,8 @@ use protocol::{
 use super::{PreparedDeployment, mounts::replace_bind_mounts, specs, specs_mut};
 use crate::{
     DeployedProject,
+    mounts::keys::MountKeys,
+    mounts::links::follow_links_to_empty_folders,
     mounts::moves::{PathChanges, expects_data_in, record_checked_places, record_folder},
     mounts::renamed::follow_renamed_folders,
     mounts::superseded::check_no_superseded_path,
@@ -40,26 +42,36 @@ pub(super) fn plan(
     let mut after_moves = stored.clone();
     let mut changes = PathChanges::detect_and_follow(&mut after_moves, &checkout);
 
+    // The files may name the same folder in another way, or another folder in the same way.
+    let wanted = Vec::from_iter(specs(&request.services));
+    let in_files = specs(&request.services).chain(specs(&request.unselected_services));
+    let keys = MountKeys::new(in_files.collect(), &checkout, project);
+    keys.follow_renamed_keys(&mut after_moves);
+    changes.findings.extend(follow_links_to_empty_folders(&mut after_moves, &checkout, &wanted));
+
     // With `--reset-mounts`, the user asks to forget all earlier decisions.
     let base_record =
         if request.resets_places { ProjectRecord::default() } else { after_moves.clone() };
+    keys.check_no_foreign_data(&wanted, &base_record)?;
     let mut record =
         replace_bind_mounts(request, &checkout, project, tasks, base_record, preparation)?;
 
-    record_checked_places(&mut record, stored, &folder_states(request));
+    record_checked_places(&mut record, &after_moves, &folder_states(request));
     check_paths(request, &checkout, &mut record, &mut changes)
         .map_err(|reason| PreparationRefusal { reason, ..Default::default() })?;
 
     // A node starts no task on a folder whose data has vanished, unless the spec permits that. Add the permission, and
     // keep the paths, so that the later plan of the data reports the loss to the user.
     let began_millis = began_unix_millis(request);
-    let replaced_paths =
+    let mut replaced_paths =
         changes.permit_fresh_starts(specs_mut(&mut request.services).collect(), began_millis);
+    replaced_paths.extend(changes.lost_unmounted_paths(&Vec::from_iter(specs(&request.services))));
 
     // Complete the record, and let each mount refer to its place by ID.
     record_folder(&mut record, &checkout);
     record_former_homes(&mut record, stored);
     assign_ids(&mut record, [&after_moves, stored], &project.id_prefix);
+    keep_ids_of_renamed_folders(&mut record, &after_moves, &changes.moved_folders);
     for spec in specs_mut(&mut request.services) {
         link_mounts(spec, &record);
     }
@@ -130,6 +142,25 @@ fn assign_ids(record: &mut ProjectRecord, earlier: [&ProjectRecord; 2], id_prefi
             Some(earlier) => earlier.id.clone(),
             None => format!("{id_prefix}-{number}"),
         };
+    }
+}
+
+/// Gives a folder that has moved to a new key the ID of its earlier key, because it is the same data.
+fn keep_ids_of_renamed_folders(
+    record: &mut ProjectRecord,
+    earlier: &ProjectRecord,
+    moves: &BTreeMap<String, String>,
+) {
+    for (key, old) in &earlier.places {
+        let Some(path) = moves.get(&old.path) else { continue };
+        if record.places.contains_key(key) {
+            continue;
+        }
+
+        let is_moved = |new: &&mut MountPlace| new.node_id == old.node_id && new.path == *path;
+        if let Some(place) = record.places.values_mut().find(is_moved) {
+            place.id.clone_from(&old.id);
+        }
     }
 }
 

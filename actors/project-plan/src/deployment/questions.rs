@@ -68,7 +68,7 @@ impl NodeQuestions {
     /// Also asks for the directly mounted paths of a record.
     fn add_folders(&mut self, record: &ProjectRecord) {
         for (key, place) in &record.places {
-            if key.starts_with("./") && !place.path.is_empty() && !place.node_id.is_empty() {
+            if !key.starts_with('/') && !place.path.is_empty() && !place.node_id.is_empty() {
                 self.folders.entry(place.node_id.clone()).or_default().insert(place.path.clone());
             }
         }
@@ -125,14 +125,18 @@ fn earlier_paths_of_empty_sources(
     paths
 }
 
-/// Returns the writable sources of a service within the project folder, without their links.
+/// Returns the writable sources of a service that are relative or within the project folder, without their links.
 fn written_paths_of_checkout(spec: &ServiceSpec, checkout: &ProjectCheckout) -> Vec<String> {
-    let written = spec
-        .bind_mounts()
-        .filter(|mount| !mount.readonly && Path::new(&mount.source).starts_with(&checkout.folder));
-    let sources = written.filter_map(|mount| checkout.sources.get(&mount.source));
+    let mut paths = Vec::new();
 
-    sources.map(|source| source.resolved_path.clone()).collect()
+    for mount in spec.bind_mounts().filter(|mount| !mount.readonly) {
+        let Some(source) = checkout.sources.get(&mount.source) else { continue };
+
+        if source.written_path.is_some() || Path::new(&mount.source).starts_with(&checkout.folder) {
+            paths.push(source.resolved_path.clone());
+        }
+    }
+    paths
 }
 
 fn folder_volumes(spec: &ServiceSpec) -> impl Iterator<Item = String> {

@@ -220,6 +220,10 @@ impl MountPlanner<'_> {
         }
 
         let path = Path::new(folder).join(self.sources.key(mount).strip_prefix(PROJECT_FOLDER)?);
+        if self.has_other_key_within(&path, self.sources.key(mount)) {
+            return None;
+        }
+
         let is_within = |read: &Mount| {
             read.r#type() == Type::Bind && Path::new(&read.source).starts_with(&path)
         };
@@ -228,6 +232,16 @@ impl MountPlanner<'_> {
         let reader =
             deployed.find(|service| service.is_pinned && service.mounts.iter().any(is_within))?;
         Some(place_at(reader.node_id.as_deref()?, &path))
+    }
+
+    /// Whether the project knows a path, or a part of it, by a name outside of `key`. That is the case for the earlier `./data`
+    /// after the compose file has moved into a subfolder.
+    fn has_other_key_within(&self, path: &Path, key: &str) -> bool {
+        let placed = self.plan.record.places.iter().map(|(other, place)| (&place.path, other));
+
+        placed.chain(&self.sources.keys).any(|(other_path, other_key)| {
+            Path::new(other_path).starts_with(path) && !Path::new(other_key).starts_with(key)
+        })
     }
 
     /// Returns a place for a source in the volume that a service of an inactive profile will fill, such as a certbot with

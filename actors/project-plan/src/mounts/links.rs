@@ -8,13 +8,14 @@ use std::{collections::BTreeMap, path::Path};
 use protocol::{
     finding::{Finding, FindingCode},
     injected_bug,
-    swarm::{MountPlace, MountSource, ProjectCheckout, ProjectRecord},
+    swarm::{MountPlace, MountSource, ProjectCheckout, ProjectRecord, mount_source::Kind},
+    wire::ServiceSpec,
 };
 
 use super::moves::local_places;
 use crate::moved_paths::follow_moves;
 
-/// A key whose link now leads to another path with files.
+/// A key whose link now leads to another path.
 pub(super) struct ChangedLink {
     key: String,
     pub(super) earlier: String,
@@ -22,7 +23,7 @@ pub(super) struct ChangedLink {
 }
 
 impl ChangedLink {
-    /// Returns `None` unless the link to a place has changed. A missing or empty target never replaces the place.
+    /// Returns `None` unless the link to a place has changed.
     fn of(key: &str, place: &MountPlace, checkout: &ProjectCheckout) -> Option<Self> {
         let identity = &checkout.origin.as_ref()?.folder_identity;
         let source = source_of(key, checkout)?;
@@ -30,7 +31,7 @@ impl ChangedLink {
         let has_changed = place.is_linked_from(identity)
             && !leads_to(source, place)
             && !injected_bug!(ChangedLinkIgnored);
-        (has_changed && !source.lacks_files()).then(|| Self {
+        has_changed.then(|| Self {
             key: key.to_owned(),
             earlier: place.path.clone(),
             present: source.resolved_path.clone(),
@@ -45,10 +46,43 @@ impl ChangedLink {
     }
 }
 
-/// Gives the places behind changed links their new paths, also the places inside them. Returns those links.
+/// Gives the places behind links that now lead to other files their new paths. Returns those links.
 pub(super) fn follow_links(
     record: &mut ProjectRecord,
     checkout: &ProjectCheckout,
+) -> Vec<ChangedLink> {
+    follow_chosen_links(record, checkout, |_, source| !source.lacks_files())
+}
+
+/// Lets the `wanted` services follow the links that now lead to empty folders. The data has not moved there, so the plan of
+/// the data stops the deployment unless the user leaves it behind. If they stayed on the earlier target, the first file in
+/// the new one would take away what they have written meanwhile.
+///
+/// A link that is gone or broken chooses no other folder, so it changes nothing.
+pub(crate) fn follow_links_to_empty_folders(
+    record: &mut ProjectRecord,
+    checkout: &ProjectCheckout,
+    wanted: &[&ServiceSpec],
+) -> Vec<Finding> {
+    let folder = Path::new(checkout.origin.as_ref().map_or("", |origin| origin.folder.as_str()));
+    let is_chosen = |key: &str, source: &MountSource| {
+        let is_gone =
+            source.kind() == Kind::Absent && Path::new(&source.resolved_path) == folder.join(key);
+        let path = Path::new(&checkout.folder).join(key);
+        let mut mounts = wanted.iter().flat_map(|spec| spec.bind_mounts());
+
+        !is_gone && mounts.any(|mount| !mount.readonly && Path::new(&mount.source) == path)
+    };
+
+    follow_chosen_links(record, checkout, is_chosen).iter().map(ChangedLink::finding).collect()
+}
+
+/// Gives the places behind changed links their new paths, also the places inside them. `is_chosen` gets the key and the
+/// source of each link. Returns the followed links.
+fn follow_chosen_links(
+    record: &mut ProjectRecord,
+    checkout: &ProjectCheckout,
+    is_chosen: impl Fn(&str, &MountSource) -> bool,
 ) -> Vec<ChangedLink> {
     let mut changed = Vec::<ChangedLink>::new();
 
@@ -60,7 +94,9 @@ pub(super) fn follow_links(
             let moves = BTreeMap::from([(outer.earlier.clone(), outer.present.clone())]);
             follow_moves(&mut place.path, &moves);
         }
-        if let Some(link) = ChangedLink::of(key, place, checkout) {
+        if let Some(link) = ChangedLink::of(key, place, checkout)
+            && source_of(key, checkout).is_some_and(|source| is_chosen(key, source))
+        {
             place.path.clone_from(&link.present);
             changed.push(link);
         }
@@ -104,7 +140,7 @@ fn leads_to(source: &MountSource, place: &MountPlace) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use protocol::swarm::{ProjectOrigin, mount_source::Kind};
+    use protocol::swarm::ProjectOrigin;
 
     use super::*;
 

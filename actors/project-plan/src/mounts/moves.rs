@@ -299,6 +299,17 @@ impl PathChanges {
         named.into_iter().cloned().collect()
     }
 
+    /// Returns the lost paths that no `planned` service mounts, so that no advice sends the user back to them.
+    pub fn lost_unmounted_paths(&self, planned: &[&ServiceSpec]) -> Vec<String> {
+        let is_mounted = |path: &str| {
+            let mut mounts = planned.iter().flat_map(|spec| spec.bind_mounts());
+            mounts.any(|mount| Path::new(&mount.source).starts_with(path))
+        };
+
+        let missing = self.deleted_paths.iter().chain(self.lost_paths.values());
+        missing.chain(self.blocked_paths.keys()).filter(|path| !is_mounted(path)).cloned().collect()
+    }
+
     /// Fails if a deployment would mount a lost path, which its node would create empty.
     pub fn check(&self, is_mounted: impl Fn(&str) -> bool) -> Result<(), String> {
         let Some((key, path)) = self.lost_paths.iter().find(|(_, path)| is_mounted(path)) else {
@@ -344,14 +355,18 @@ pub(crate) fn expects_data_in(spec: &ServiceSpec, path: &str) -> bool {
     !spec.is_job() && starts_writer(spec, path)
 }
 
-/// Marks the places that are not `stored` yet, if their nodes have reported `states` for them.
+/// Marks the places that are not `stored` yet, if their nodes have reported `states` for them. A node records each
+/// start only inside the project folder.
 pub fn record_checked_places(
     record: &mut ProjectRecord,
     stored: &ProjectRecord,
     states: &BTreeMap<String, FolderState>,
 ) {
     for (key, place) in &mut record.places {
-        if !stored.places.contains_key(key) && states.contains_key(&place.path) {
+        if key.starts_with("./")
+            && !stored.places.contains_key(key)
+            && states.contains_key(&place.path)
+        {
             place.is_checked_by_node = true;
         }
     }

@@ -129,10 +129,19 @@ fn overlapping_node_paths(
 
 /// Returns the name of a source that is the same in every checkout: `./data`, `../shared`, `~/data` or `/srv`.
 pub(super) fn key_of(source: &str, project: &ProjectFolder<'_>) -> String {
-    let written = project.sources.get(source).and_then(|found| found.written_path.as_ref());
+    key_in_folder(source, project.sources.get(source), project.path)
+}
+
+/// Like `key_of`, for a source that the client has `described` in a project `folder`.
+pub(super) fn key_in_folder(
+    source: &str,
+    described: Option<&MountSource>,
+    folder: &Path,
+) -> String {
+    let written = described.and_then(|found| found.written_path.as_ref());
 
     let is_in_home_folder = written.is_some_and(|written| written.starts_with('~'));
-    if !is_in_home_folder && let Some(key) = relative_key(source, written.is_some(), project.path) {
+    if !is_in_home_folder && let Some(key) = relative_key(source, written.is_some(), folder) {
         return key;
     }
 

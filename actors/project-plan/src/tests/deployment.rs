@@ -36,7 +36,7 @@ fn add_read_only_mount(request: &mut PrepareRequest, source: &str) {
     spec.container_mut().unwrap().mounts.push(mount);
 }
 
-fn node_with_engine(id: &str) -> Node {
+pub(super) fn node_with_engine(id: &str) -> Node {
     let docker = PluginDescription { r#type: "Runtime".into(), name: "docker".into() };
     let engine = EngineDescription { plugins: vec![docker], ..Default::default() };
     let mut description = NodeDescription { engine: Some(engine), ..Default::default() };

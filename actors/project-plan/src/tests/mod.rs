@@ -2,6 +2,7 @@
 
 mod deployment;
 mod execute;
+mod keys;
 mod order;
 mod remove;
 mod volumes;

@@ -124,7 +124,7 @@ fn refusal(conflict: &SecondWriter<'_>, orphans: &[&ServiceSpec], pruning_comman
 
     format!(
         "nothing was deployed, because service {old} would go on writing to {data} beside {new}: \
-         to hand the data over, run {handover}; to run both, give {new} other data, or \
-         allow_overlap: true under x-swarm"
+         give {new} other data; only if it replaces {old} and needs that data, run {handover}; if \
+         both may write to the same files, set allow_overlap: true under x-swarm"
     )
 }

@@ -49,6 +49,7 @@ fn tasks_of(view: &View, services: &[Service]) -> Vec<Task> {
 pub(super) fn take_for_deployment(view: &View, request: &PrepareRequest) -> DeployedProject {
     let mut project = take_services(view, &request.project);
     project.is_required_by_default = is_required_by_default(view);
+    project.record = view.project_data(&request.project).unwrap_or_default();
     project.places = stored_places(view, &request.project);
     project.tasks = tasks_of(view, &project.services);
     project.bound_nodes = bound_nodes(view, request);

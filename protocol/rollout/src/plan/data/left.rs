@@ -284,13 +284,31 @@ impl<'d> LeftData<'d> {
     /// Returns the finding, which is a harm unless the user has asked for the change, or nothing of value stays behind.
     pub fn judged(&self, facts: &DataFacts, cluster: &DataSnapshot) -> Finding {
         let found = facts.found.as_ref().map_or(&[][..], |found| &found.volumes);
-        let finding = self.finding_beside(found, cluster);
+        let is_gone = self.stays_unused() && facts.replaced_paths.contains(&self.old.location);
+        let finding = if is_gone {
+            self.finding_of_lost_folder()
+        } else {
+            self.finding_beside(found, cluster)
+        };
 
         let is_reset =
             facts.resets_mounts && matches!(self.old.kind(), Kind::NodePath | Kind::SentFolder);
         let is_asked_for = is_reset || facts.leaving_services.contains(&finding.subject);
         let is_harm = !is_asked_for && !self.is_configuration() && !self.is_empty(facts);
         if is_harm { finding.as_harm() } else { finding }
+    }
+
+    /// Returns the finding for a path that gives up a folder which is no longer where it was.
+    fn finding_of_lost_folder(&self) -> Finding {
+        let Self { path, old, .. } = self;
+        let statement = format!(
+            "{path} may lack its data, because {} was moved, deleted or replaced",
+            old.location
+        );
+        let remedy =
+            format!("unless {path} now gets that data, put the folder back, and mount it there");
+
+        FindingCode::DataLeftBehind.of_service(self.service.name, statement).with_remedy(remedy)
     }
 
     pub fn finding(&self, cluster: &DataSnapshot) -> Finding {
@@ -490,5 +508,19 @@ mod tests {
 
             assert_eq!(losses(&[&old], &[&new], &DataFacts::default()), expected, "{new_image}");
         }
+    }
+
+    #[test]
+    fn advice_does_not_lead_to_a_folder_that_is_gone() {
+        let mut spec = service("db", &[("/shop/data", "/data")]);
+        spec.container_mut().unwrap().mounts[0].set_type(protocol::wire::mount::Type::Bind);
+        let deployed = Service { spec: Some(spec), ..Default::default() };
+        let running = Running::from([("shop_db".to_owned(), deployed)]);
+        let facts = DataFacts { replaced_paths: vec!["/shop/data".into()], ..Default::default() };
+
+        let findings = left_without_record(&[&service("db", &[])], &[], &facts, &running);
+
+        assert!(findings[0].is_harm);
+        assert!(findings[0].message.contains("/shop/data was moved"), "{findings:?}");
     }
 }

@@ -1,0 +1,177 @@
+//! Keeps a key such as `./data` from leading a service to the data of another one, when compose files in several folders
+//! deploy a project.
+
+use std::path::Path;
+
+use protocol::{
+    swarm::{DataUse, MountPlace, MountSource, PreparationRefusal, ProjectCheckout, ProjectRecord},
+    wire::{Mount, ServiceSpec},
+};
+use rollout::plan::data::program_of;
+
+use super::sources::key_in_folder;
+use crate::{DeployedProject, deployed::spec_of};
+
+/// A bind mount as the compose files have it.
+struct KeyedMount<'f> {
+    spec: &'f ServiceSpec,
+    mount: &'f Mount,
+    source: &'f MountSource,
+    key: String,
+}
+
+/// The bind mounts of all services in the compose files of a checkout.
+pub(crate) struct MountKeys<'f> {
+    specs: Vec<&'f ServiceSpec>,
+    mounts: Vec<KeyedMount<'f>>,
+    checkout: &'f ProjectCheckout,
+    project: &'f DeployedProject,
+}
+
+impl<'f> MountKeys<'f> {
+    pub(crate) fn new(
+        specs: Vec<&'f ServiceSpec>,
+        checkout: &'f ProjectCheckout,
+        project: &'f DeployedProject,
+    ) -> Self {
+        let mut mounts = Vec::new();
+        for spec in specs.iter().copied() {
+            for mount in spec.bind_mounts() {
+                let Some(source) = checkout.sources.get(&mount.source) else { continue };
+
+                let key = key_in_folder(&mount.source, Some(source), Path::new(&checkout.folder));
+                mounts.push(KeyedMount { spec, mount, source, key });
+            }
+        }
+        Self { specs, mounts, checkout, project }
+    }
+
+    /// Gives each place the key by which its writers now name it, as `../data` after the compose file has moved into a
+    /// subfolder. The earlier key is then free for another folder.
+    pub(crate) fn follow_renamed_keys(&self, record: &mut ProjectRecord) {
+        // One place may get the earlier key of another, so all leave the record before any returns.
+        let mut renamed = Vec::new();
+        record.places.retain(|key, place| {
+            let Some(new_key) = self.new_key(key, place) else { return true };
+
+            renamed.push((new_key.to_owned(), place.clone()));
+            false
+        });
+
+        for (key, mut place) in renamed {
+            // These describe the project folder of the earlier key.
+            place.folder_identity.clear();
+            place.link_folder_identity.clear();
+            record.places.entry(key).or_insert(place);
+        }
+    }
+
+    /// Returns the other key by which a writer mounts a place, unless the place still needs its `key`.
+    fn new_key(&self, key: &str, place: &MountPlace) -> Option<&str> {
+        // An absolute path means the same in every folder.
+        if key.starts_with('/') || place.path.is_empty() {
+            return None;
+        }
+
+        let uses = self.uses_of(place);
+        let needs_key = |keyed: &KeyedMount<'_>| {
+            let is_recorded = |old: &&DataUse| {
+                old.service == keyed.spec.name()
+                    && Path::new(&old.target) == Path::new(&keyed.mount.target)
+            };
+            self.leads_to(keyed, place) || uses.iter().any(is_recorded)
+        };
+        if self.mounts.iter().any(|keyed| keyed.key == key && needs_key(keyed)) {
+            return None;
+        }
+
+        let is_writer = |spec: &ServiceSpec| uses.iter().any(|old| old.service == spec.name());
+        let renamed = self
+            .mounts
+            .iter()
+            .find(|keyed| is_writer(keyed.spec) && self.leads_to(keyed, place))?;
+        Some(&renamed.key)
+    }
+
+    /// Fails if a `wanted` service would write to the data of unrelated compose files in another folder, only because both
+    /// call their folders the same.
+    pub(crate) fn check_no_foreign_data(
+        &self,
+        wanted: &[&ServiceSpec],
+        record: &ProjectRecord,
+    ) -> Result<(), PreparationRefusal> {
+        for keyed in self.mounts.iter().filter(|keyed| !keyed.mount.readonly) {
+            let Some(place) = record.places.get(&keyed.key) else { continue };
+            let Some(owner) = self.foreign_owner(keyed, place) else { continue };
+
+            let service = keyed.spec.name();
+            if wanted.iter().any(|spec| spec.name() == service) {
+                let reason = format!(
+                    "in this project, {key} is {path}, which has the data of {owner}: give the \
+                     folder of {service} another name, or these compose files another `name:`; \
+                     only if {service} replaces {owner}, mount that absolute path",
+                    key = keyed.key,
+                    path = place.path
+                );
+                return Err(PreparationRefusal { service: service.to_owned(), reason });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the service that has its data in the place of a mount, if nothing ties these compose files to that data.
+    fn foreign_owner(&self, keyed: &KeyedMount<'_>, place: &MountPlace) -> Option<&'f str> {
+        let folder = place.project_folder(&keyed.key)?;
+        let is_own_folder =
+            self.checkout.origin.as_ref().is_some_and(|origin| origin.folder == folder);
+        // The client looks only at the paths of its own node.
+        let exists =
+            self.checkout.found_paths.get(&place.path).is_some_and(|found| !found.is_missing);
+        if is_own_folder || !exists || self.leads_to(keyed, place) {
+            return None;
+        }
+
+        let uses = self.uses_of(place);
+        let is_user = |spec: &&ServiceSpec| {
+            let deployed = self.project.service(spec.name()).map(spec_of);
+            let mounts_place = deployed
+                .is_some_and(|old| old.bind_mounts().any(|mount| mount.source == place.path));
+
+            mounts_place || uses.iter().any(|old| old.service == spec.name())
+        };
+        let has_inactive_writer = self.checkout.unused_data_paths.contains(&keyed.mount.source);
+        if has_inactive_writer || self.specs.iter().any(is_user) {
+            return None;
+        }
+
+        // A clone in which the service has another name has no data of its own.
+        let runs_same_program = |old: &&DataUse| {
+            let recorded = self.project.record.programs.get(&old.service);
+            recorded.is_none_or(|program| program == program_of(keyed.spec))
+        };
+        if keyed.source.lacks_files() && uses.iter().any(runs_same_program) {
+            return None;
+        }
+
+        let first: &'f DataUse = uses.into_iter().next()?;
+        Some(&first.service)
+    }
+
+    fn uses_of(&self, place: &MountPlace) -> Vec<&'f DataUse> {
+        let record = &self.project.record;
+        let uses = record.uses.iter().chain(&record.read_only_uses);
+
+        uses.filter(|old| Path::new(&old.location) == Path::new(&place.path)).collect()
+    }
+
+    /// Whether a mount names the path of a place, without any help from the record.
+    fn leads_to(&self, keyed: &KeyedMount<'_>, place: &MountPlace) -> bool {
+        let path = Path::new(&place.path);
+        if keyed.key.starts_with('/') {
+            return Path::new(&keyed.key) == path;
+        }
+
+        let is_local = !place.node_id.is_empty() && place.node_id == self.checkout.node_id;
+        is_local && Path::new(&keyed.source.resolved_path) == path
+    }
+}

@@ -1,0 +1,153 @@
+//! Which folder a key such as `./data` stands for, after the files or the folders have changed.
+
+use std::path::Path;
+
+use protocol::{
+    swarm::{
+        DataUse, FolderState, FoundPath, MountPlace, MountSource, NodeAnswers, PrepareRequest,
+        ProjectCheckout, ProjectOrigin, StackService, mount_source::Kind,
+    },
+    wire::{Mount, mount::Type, node_status::State},
+};
+
+use super::{deployment::node_with_engine, service};
+use crate::{
+    DeployedProject,
+    deployment::{NodeQuestions, prepare},
+};
+
+const DATA: &str = "/shop/data";
+
+/// Returns a project whose service `db` writes to `./data` in `/shop`.
+fn project() -> DeployedProject {
+    let mut node = node_with_engine("n1");
+    node.spec.get_or_insert_default();
+    node.status.get_or_insert_default().set_state(State::Ready);
+
+    let mut project = DeployedProject { nodes: vec![node], ..Default::default() };
+    let place = MountPlace {
+        node_id: "n1".into(),
+        path: DATA.into(),
+        id: "first".into(),
+        ..Default::default()
+    };
+    project.places.places.insert("./data".into(), place);
+    project.places.folder = "/shop".into();
+
+    project.record.programs.insert("db".into(), "db".into());
+    project.record.uses.push(DataUse {
+        service: "db".into(),
+        target: "/data".into(),
+        location: DATA.into(),
+        ..Default::default()
+    });
+    project
+}
+
+/// Returns a request from a folder on `n1`. Each service has the image of its name, and mounts a key that leads to an empty
+/// folder at a path.
+fn request(folder: &str, mounts: &[(&str, &str, &str)]) -> PrepareRequest {
+    let origin = ProjectOrigin {
+        folder: folder.into(),
+        folder_identity: folder.into(),
+        ..Default::default()
+    };
+    let mut checkout = ProjectCheckout {
+        folder: folder.into(),
+        node_id: "n1".into(),
+        origin: Some(origin),
+        found_paths: [(DATA.into(), FoundPath::default())].into(),
+        ..Default::default()
+    };
+
+    let mut services = Vec::new();
+    for &(name, key, path) in mounts {
+        let source = match key.strip_prefix("./") {
+            Some(inner) => Path::new(folder).join(inner).display().to_string(),
+            None => path.to_owned(),
+        };
+        let described = MountSource {
+            written_path: Some(key.into()),
+            resolved_path: path.into(),
+            kind: Kind::Folder.into(),
+            is_empty: true,
+            ..Default::default()
+        };
+        checkout.sources.insert(source.clone(), described);
+
+        let mut spec = service(name).spec.unwrap();
+        let container = spec.container_mut().unwrap();
+        container.image = name.into();
+        container.mounts.push(Mount {
+            r#type: Type::Bind.into(),
+            source,
+            target: "/data".into(),
+            ..Default::default()
+        });
+        services.push(StackService { spec: Some(spec), ..Default::default() });
+    }
+    PrepareRequest {
+        project: "shop".into(),
+        checkout: Some(checkout),
+        services,
+        ..Default::default()
+    }
+}
+
+#[test]
+fn key_is_free_once_the_writer_names_its_folder_in_another_way() {
+    let mounts = [("db", "../data", DATA), ("proxy", "./data", "/shop/deploy/data")];
+
+    let places = prepare(request("/shop/deploy", &mounts), &project()).record.places;
+
+    assert_eq!(places["../data"].id, "first");
+    assert_eq!(places["./data"].path, "/shop/deploy/data");
+}
+
+#[test]
+fn key_keeps_its_place_in_a_clone_while_the_writer_uses_it() {
+    let mounts = [("db", "./data", "/clone/data"), ("backup", "../shop/data", DATA)];
+
+    let places = prepare(request("/clone", &mounts), &project()).record.places;
+
+    assert_eq!(places["./data"].path, DATA);
+}
+
+#[test]
+fn service_of_unrelated_files_does_not_get_the_data_of_another_folder() {
+    let prepared = prepare(request("/cache", &[("cache", "./data", "/cache/data")]), &project());
+
+    let reason = prepared.preparation.refusal.unwrap().reason;
+    assert!(reason.contains("has the data of db"), "{reason}");
+}
+
+#[test]
+fn folder_that_is_renamed_out_of_the_project_folder_keeps_its_id() {
+    let project = project();
+    let mut request = request("/shop", &[("db", "../moved", "/moved")]);
+    assert!(NodeQuestions::of(&request, &project.places).folders["n1"].contains("/moved"));
+
+    let mut answers = NodeAnswers::default();
+    for (path, state) in [(DATA, FolderState::Deleted), ("/moved", FolderState::Intact)] {
+        answers.folder_states.insert(path.into(), state.into());
+        answers.folder_identities.insert(path.into(), "7-1".into());
+    }
+    request.answers = Some(answers);
+    let prepared = prepare(request, &project);
+
+    assert_eq!(prepared.moved_folders[DATA], "/moved");
+    assert_eq!(prepared.record.places["../moved"].id, "first");
+}
+
+#[test]
+fn link_to_an_empty_folder_is_followed_without_counting_as_a_move() {
+    let mut project = project();
+    let place = project.places.places.get_mut("./data").unwrap();
+    place.path = "/disk".into();
+    place.link_folder_identity = "/shop".into();
+
+    let prepared = prepare(request("/shop", &[("db", "./data", "/fresh")]), &project);
+
+    assert_eq!(prepared.record.places["./data"].path, "/fresh");
+    assert!(prepared.moved_folders.is_empty());
+}
