@@ -48,6 +48,8 @@ pub struct DeployedProject {
     pub moved_paths: Vec<ProjectPath>,
     /// The IDs of the nodes to which the leader has bound each volume, also while no task uses it.
     pub bound_nodes: BTreeMap<String, BTreeSet<String>>,
+    /// For each deployed or removed service: the ID of the node on which each slot has the volumes of its image.
+    pub slot_nodes: BTreeMap<String, BTreeMap<u64, String>>,
 }
 
 /// A folder or file of a project on one node, whose data a move has taken into a volume.

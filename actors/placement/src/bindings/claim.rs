@@ -24,7 +24,7 @@ use super::{
     project_paths, record,
     remedies::{self, node_argument},
     sharing::followed_copy,
-    unfinished_restores,
+    unbound, unfinished_restores,
     user::{has_implied_sticky, is_docker_node},
     users_on,
 };
@@ -39,6 +39,8 @@ pub enum Claim {
     Wait(Sentence),
     /// The task runs on this node or waits.
     Require(VolumeHome),
+    /// The task runs on the first of these nodes that can run it, or waits.
+    RequireAny(Vec<VolumeHome>),
     /// The task runs on the first of these nodes that can run it, or else anywhere.
     Prefer(Vec<VolumeHome>),
 }
@@ -50,6 +52,7 @@ impl Claim {
         match self {
             Self::Search | Self::Wait(_) => false,
             Self::Require(home) => home.node_id == node.as_str(),
+            Self::RequireAny(homes) => homes.iter().any(|home| home.node_id == node.as_str()),
             Self::Prefer(_) => true,
         }
     }
@@ -72,22 +75,26 @@ pub fn claim(view: &View, task: &Task) -> Claim {
         return Claim::Wait(reason);
     }
 
+    let own = claim_by_bindings(view, task);
+    global_runs::limit_to_copies(view, task, own)
+}
+
+/// Returns the claim for the volumes that bind a task, or will do so once it has a node.
+fn claim_by_bindings(view: &View, task: &Task) -> Claim {
     let hook_home = match home_of_hook(view, task) {
         Continue(home) => home,
         Break(wait) => return wait,
     };
-    let global_copies = copies_of_global_service(view, task);
     let Some(user) = VolumeUser::of(view, task) else {
         return match hook_home {
             Some(HookHome { home, is_required: true }) => Claim::Require(home),
             Some(HookHome { home, is_required: false }) => Claim::Prefer(vec![home]),
-            None if !global_copies.is_empty() => Claim::Prefer(global_copies),
             None => prefer_node_of_first_hook(view, task),
         };
     };
 
     let is_required = user.is_required || hook_home.as_ref().is_some_and(|hook| hook.is_required);
-    let mut homes = RankedHomes { fallbacks: global_copies, ..Default::default() };
+    let mut homes = RankedHomes::default();
     homes.own.extend(hook_home.map(|hook| hook.home));
     for volume in &user.volumes {
         if let Break(wait) = homes.add(view, task, &user, volume) {
@@ -111,19 +118,6 @@ pub fn claim(view: &View, task: &Task) -> Claim {
     let preferred =
         with_data.into_iter().chain(homes.fallbacks).chain(home_of_project(view, task, &user));
     Claim::Prefer(preferred.collect())
-}
-
-/// For a one-off run of a global service, returns the copies that the service has on its nodes.
-fn copies_of_global_service(view: &View, task: &Task) -> Vec<VolumeHome> {
-    let Some(run) = view.service(&task.service_id) else { return Vec::new() };
-
-    let mut homes = Vec::new();
-    for mount in task.spec.binding_mounts() {
-        for node_id in global_runs::nodes_with_copy(view, run, &mount.source) {
-            homes.push(VolumeHome { volume: mount.source.clone(), node_id });
-        }
-    }
-    homes
 }
 
 /// Where the volumes are that a `pre_start` hook shares with its service.
@@ -305,6 +299,10 @@ fn home_of_project(view: &View, task: &Task, user: &VolumeUser) -> Option<Volume
     let stack = task.spec.instructions().volume_sharing_stack()?;
     // Members of a group, and replicas that only have volumes of their own, may spread over the nodes.
     if group::is_member(task) || task.spec.binding_mounts().all(|mount| mount.is_per_slot()) {
+        return None;
+    }
+    // A slot gets its new volumes beside those of its image.
+    if unbound::slot_node(view, task).is_some() {
         return None;
     }
 

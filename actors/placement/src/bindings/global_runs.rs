@@ -5,12 +5,71 @@
 
 use actors_state::store::View;
 use protocol::{
-    objects::Service,
-    swarm::{UnfinishedRestore, VolumeRecord},
+    objects::{Service, Task},
+    reason::{Sentence, StatusReason},
+    swarm::{Sticky, UnfinishedRestore, VolumeRecord},
     wire::{TaskSpec, service_spec::Mode},
 };
 
-use super::{MAIN, binding, key, record};
+use super::{Claim, MAIN, VolumeHome, binding, key, record};
+
+/// Keeps a one-off run of a global service on the nodes that have its copies. `claim` is what its other volumes ask for.
+pub(super) fn limit_to_copies(view: &View, task: &Task, claim: Claim) -> Claim {
+    let Some(run) = view.service(&task.service_id) else { return claim };
+    let Some(ServiceCopies { volume, node_ids }) = ServiceCopies::of(view, run, &task.spec) else {
+        return claim;
+    };
+
+    let home = |node_id| VolumeHome { volume: volume.to_owned(), node_id };
+    let mut copies = Vec::from_iter(node_ids.into_iter().map(home));
+    let has_copy = |other: &VolumeHome| copies.iter().any(|copy| copy.node_id == other.node_id);
+
+    match claim {
+        Claim::Prefer(preferred) if task.spec.sticky() == Sticky::Prefer => {
+            Claim::Prefer([copies, preferred].concat())
+        }
+        Claim::Prefer(preferred) if !copies.is_empty() => {
+            copies.sort_by_key(|copy| preferred.iter().all(|other| other.node_id != copy.node_id));
+            Claim::RequireAny(copies)
+        }
+        Claim::Require(required) if has_copy(&required) => Claim::Require(required),
+        Claim::Prefer(_) | Claim::Require(_) => {
+            let reason = format!(
+                "no node has both volume {volume} and the other volumes of the run: start the \
+                 global service on their node, or mount fewer volumes"
+            );
+            Claim::Wait(Sentence::new(StatusReason::Other, reason))
+        }
+        Claim::Search | Claim::Wait(_) | Claim::RequireAny(_) => claim,
+    }
+}
+
+/// The nodes that have all those volumes of a global service which its run mounts.
+struct ServiceCopies<'s> {
+    /// The first of the volumes.
+    volume: &'s str,
+    node_ids: Vec<String>,
+}
+
+impl<'s> ServiceCopies<'s> {
+    /// Returns `None` if the run mounts no such volume.
+    fn of(view: &View, run: &Service, spec: &'s TaskSpec) -> Option<Self> {
+        let mut common: Option<Self> = None;
+
+        for mount in spec.binding_mounts() {
+            let node_ids = nodes_with_copy(view, run, &mount.source);
+            if node_ids.is_empty() {
+                continue;
+            }
+
+            match &mut common {
+                Some(copies) => copies.node_ids.retain(|id| node_ids.contains(id)),
+                None => common = Some(Self { volume: &mount.source, node_ids }),
+            }
+        }
+        common
+    }
+}
 
 /// If `run` is a one-off run of a global service with this volume, returns the nodes on which the search has found a copy.
 /// Returns none if the run is to treat the volume as any job does.

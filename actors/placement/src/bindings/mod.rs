@@ -19,7 +19,7 @@ pub mod project_paths;
 pub mod remedies;
 pub mod reports;
 mod sharing;
-mod unbound;
+pub mod unbound;
 pub mod unfinished_restores;
 mod user;
 

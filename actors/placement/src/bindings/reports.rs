@@ -20,6 +20,9 @@ const IMAGES_MAX: usize = 8;
 /// How many anonymous volumes the slots of one service can adopt.
 const ADOPTED_MAX: usize = 256;
 
+/// The highest slot whose node is remembered.
+const SLOTS_MAX: u64 = 256;
+
 /// Returns what the node of a task has reported about the volumes of its image.
 pub fn report(task: &Task) -> Option<&DeclaredVolumes> {
     task.status.container.as_ref()?.image_volumes.as_deref()
@@ -63,7 +66,17 @@ pub fn known(view: &View, service: &Service, slot: u64) -> ServiceImages {
     }
 
     adopt_volumes(&mut known, slot, declared);
+    if has_written_to_image_volumes(task, declared) && (1..=SLOTS_MAX).contains(&slot) {
+        known.slot_nodes.insert(slot, task.node_id.to_string());
+    }
     known
+}
+
+/// Whether a task of a project has run with a volume of its image.
+fn has_written_to_image_volumes(task: &Task, declared: &DeclaredVolumes) -> bool {
+    task.running_since != 0
+        && task.spec.instructions().keeps_image_volumes()
+        && declared.paths.iter().any(|path| !task.spec.has_mount_at(path))
 }
 
 /// Returns the image of a task if the task has reported that it declares no volume.

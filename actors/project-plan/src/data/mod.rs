@@ -1,6 +1,7 @@
 //! Judges what a deployment or a rollback does to the data of a project, and keeps the record of where that data is
 //! (`docs/internals/design/project-data.md`).
 
+mod displaced;
 mod found;
 mod moves;
 mod origin;
@@ -105,6 +106,8 @@ pub fn plan_data(
     let findings = left_behind.iter().map(|data| data.judged(facts, cluster)).collect();
     let mut plan = DataPlan { record, findings };
     plan.findings.extend(unbound::left_behind(wanted, facts, running, cluster));
+    unbound::check_renames(&mut plan, wanted, staying, facts, running, cluster);
+    plan.findings.extend(displaced::find(wanted, facts, running, cluster));
     found.report_risks(&mut plan, &services, &before);
     origin::check(&mut plan, facts, cluster);
     report_protection(&mut plan, facts, &before, &cluster.project);
@@ -234,6 +237,9 @@ fn with_deployed(running: &Running, cluster: &DataSnapshot) -> ProjectData {
     record.own_volumes.retain(|volume| cluster.bound_volumes.contains_key(volume));
     record.unbound_uses.retain(|one| !running.contains_key(&one.service));
     reserved_ids::reserve_ids_of_uses(&mut record, running);
+    record.slot_nodes.retain(|service, _| {
+        !running.contains_key(service) && cluster.record.next_service_id(service).is_some()
+    });
 
     let mut users = BTreeSet::from_iter(record.uses.iter().map(|one| &one.service));
     users.extend(record.reserved_service_ids.keys());

@@ -6,13 +6,15 @@ use std::path::Path;
 use protocol::{
     finding::{Finding, FindingCode},
     image_volume::{VolumeOwner, is_generated_name},
-    swarm::{DataFacts, DataUse, ProjectData, data_use::Kind},
+    swarm::{DataFacts, DataUse, ProjectData, SlotNodes, data_use::Kind},
     wire::{Service, ServiceSpec, service_spec::Mode},
 };
 use rollout::{
-    plan::data::{DataSnapshot, normalized},
+    plan::data::{DataSnapshot, left::is_top_level, normalized, program_of},
     planner::Running,
 };
+
+use super::DataPlan;
 
 /// Names each path at which a `wanted` spec takes such volumes away from its service.
 pub(super) fn left_behind(
@@ -34,25 +36,112 @@ pub(super) fn left_behind(
     findings
 }
 
+/// Names each path at which a new service lacks such volumes of one that is no longer wanted, as after a rename. The record
+/// forgets these uses, so that each stops only one deployment.
+pub(super) fn check_renames(
+    plan: &mut DataPlan,
+    wanted: &[&ServiceSpec],
+    staying: &[String],
+    facts: &DataFacts,
+    running: &Running,
+    cluster: &DataSnapshot,
+) {
+    let record = &cluster.record;
+    let mut uses = Vec::from_iter(running.values().flat_map(|service| uses_of(service, cluster)));
+    for removed in record.reserved_service_ids.keys().filter(|name| !running.contains_key(*name)) {
+        uses.extend(record.unbound_uses_of(removed).cloned());
+    }
+    uses.retain(|old| !staying.contains(&old.service));
+    uses.retain(|old| wanted.iter().all(|spec| spec.name() != old.service));
+
+    let is_new = |spec: &ServiceSpec| {
+        !running.contains_key(spec.name()) && !record.images.contains_key(spec.name())
+    };
+    for old in &uses {
+        let deployed = running.get(&old.service).and_then(|service| service.spec.as_ref());
+        let recorded_program = record.programs.get(&old.service).map(String::as_str);
+        let program = deployed.map(program_of).or(recorded_program);
+
+        let mut new_services = wanted.iter().copied().filter(|spec| is_new(spec));
+        let Some(heir) = new_services.find(|spec| may_succeed(spec, old, program, facts)) else {
+            continue;
+        };
+
+        if !mounts_volume_of(heir, old) {
+            plan.findings.push(judged_rename(old, heir, facts));
+            plan.record.unbound_uses.retain(|one| one != old);
+        }
+    }
+}
+
+/// Whether a new service may be that of a use under another name: its image declares the same path. At a common path such
+/// as `/data`, it must also run the `old_program`. That alone decides for an unknown image.
+fn may_succeed(
+    spec: &ServiceSpec,
+    old: &DataUse,
+    old_program: Option<&str>,
+    facts: &DataFacts,
+) -> bool {
+    if spec.is_job() {
+        return false;
+    }
+
+    let has_same_program = old_program == Some(program_of(spec));
+    let Some(image) = facts.images.get(spec.name()) else { return has_same_program };
+    let may_be_related = has_same_program || old_program.is_none() || !is_top_level(&old.target);
+
+    may_be_related && image.declares(&old.target)
+}
+
+/// Whether a spec mounts the volume of a use by its name.
+fn mounts_volume_of(spec: &ServiceSpec, old: &DataUse) -> bool {
+    let mut mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
+    mounts.any(|mount| mount.source.replace("{{.Task.Slot}}", "1") == old.location)
+}
+
+fn judged_rename(old: &DataUse, heir: &ServiceSpec, facts: &DataFacts) -> Finding {
+    let DataUse { service, target, location, .. } = old;
+    let statement = format!(
+        "{target} lacks the data of {service}, which stays behind in the volumes that the image \
+         has given to its tasks, such as {location}"
+    );
+
+    let finding = FindingCode::DataLeftBehind
+        .of_service(heir.name(), statement)
+        .with_remedy("to use that data, give the service its earlier name");
+    let is_asked_for = facts.leaving_services.contains(&finding.subject);
+    if is_asked_for { finding } else { finding.as_harm() }
+}
+
 /// Records these volumes for the `running` services, which are about to be removed and have their IDs reserved.
 pub(super) fn record_removal(record: &mut ProjectData, running: &Running, cluster: &DataSnapshot) {
     record.unbound_uses.retain(|one| !running.contains_key(&one.service));
 
-    for mut service in running.values().cloned() {
-        // A stopped service has no replicas, and would pass for one that is bound.
-        if let Some(spec) = &mut service.spec {
-            spec.start();
-        }
-        record.unbound_uses.extend(uses_of(&service, cluster));
+    for service in running.values() {
+        record.unbound_uses.extend(uses_of(service, cluster));
     }
     record.unbound_uses.retain(|one| record.reserved_service_ids.contains_key(&one.service));
+
+    record.slot_nodes.clear();
+    for (service, node_ids) in &cluster.slot_nodes {
+        if record.next_service_id(service).is_some() {
+            record.slot_nodes.insert(service.clone(), SlotNodes { node_ids: node_ids.clone() });
+        }
+    }
+}
+
+/// Returns a spec with the replicas that it has when it runs. A stopped service has none, and would pass for one that is bound.
+pub(super) fn started(spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = spec.clone();
+    spec.start();
+    spec
 }
 
 /// Returns the unbound volumes of a deployed service, with the names that they have in its first slot.
 fn uses_of(deployed: &Service, cluster: &DataSnapshot) -> Vec<DataUse> {
     let Some(spec) = &deployed.spec else { return Vec::new() };
     let Some(volumes) = cluster.image_volumes.get(spec.name()) else { return Vec::new() };
-    if !spec.is_of_project() || spec.is_job() || spec.binds_image_volumes() {
+    if !spec.is_of_project() || spec.is_job() || started(spec).binds_image_volumes() {
         return Vec::new();
     }
 
@@ -176,6 +265,50 @@ mod tests {
         let plan = plan_data(&[&spec], &[], &DataFacts::default(), &running, &cluster);
 
         assert!(plan.findings.iter().any(|finding| finding.is_harm), "{:?}", plan.findings);
+    }
+
+    #[test]
+    fn renamed_service_leaves_data_behind_unless_the_earlier_one_stays() {
+        let spec = database(Mode::Replicated(ReplicatedService { replicas: 2 }), Vec::new());
+        let mut renamed = spec.clone();
+        renamed.annotations.get_or_insert_default().name = "shop_pg".into();
+        let deployed = Service { id: "x7k".into(), spec: Some(spec), ..Default::default() };
+        let running = Running::from([(DB.to_owned(), deployed)]);
+
+        let image = ImagePaths { paths: vec!["/data".into()] };
+        let images = [("shop_pg".to_owned(), image.clone())].into();
+        let facts = DataFacts { images, ..Default::default() };
+        let mut cluster = DataSnapshot::default();
+        cluster.images.insert(DB.into(), image);
+        cluster.image_volumes.insert(DB.into(), [("/data".to_owned(), "any".to_owned())].into());
+        let record = record_after_removal(&running, &cluster).unwrap();
+        let removed = DataSnapshot { record, ..Default::default() };
+
+        let is_refused = |staying: &[String], running: &Running, cluster: &DataSnapshot| {
+            let plan = plan_data(&[&renamed], staying, &facts, running, cluster);
+            plan.findings.iter().any(|finding| finding.is_harm)
+        };
+        assert!(is_refused(&[], &running, &cluster));
+        assert!(is_refused(&[], &Running::new(), &removed));
+        assert!(!is_refused(&[DB.to_owned()], &running, &cluster));
+    }
+
+    #[test]
+    fn nodes_of_the_slots_outlast_a_removal() {
+        let spec = database(Mode::Replicated(ReplicatedService { replicas: 2 }), Vec::new());
+        let deployed = Service { id: "x7k".into(), spec: Some(spec.clone()), ..Default::default() };
+        let running = Running::from([(DB.to_owned(), deployed)]);
+
+        let mut cluster = DataSnapshot::default();
+        cluster.images.insert(DB.into(), ImagePaths { paths: vec!["/data".into()] });
+        cluster.image_volumes.insert(DB.into(), [("/data".to_owned(), "any".to_owned())].into());
+        cluster.slot_nodes.insert(DB.into(), [(2, "n2".to_owned())].into());
+        let record = record_after_removal(&running, &cluster).unwrap();
+        let removed = DataSnapshot { record, ..Default::default() };
+
+        let plan = plan_data(&[&spec], &[], &DataFacts::default(), &Running::new(), &removed);
+
+        assert_eq!(plan.record.slot_nodes[DB].node_ids[&2], "n2");
     }
 
     #[test]

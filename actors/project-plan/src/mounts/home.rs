@@ -134,11 +134,19 @@ impl MountPlanner<'_> {
         if let Some(local) = self.allowed_local_node(spec)
             && !self.has_records(spec)
             && self.node_of_volumes(spec).is_none_or(|node_id| node_id == local)
+            && !self.can_keep_replicas_apart(spec)
             && group_of(spec).is_none()
         {
             return Some(local.to_owned());
         }
         self.owner_of_port_address(spec).map(str::to_owned)
+    }
+
+    /// Whether the replicas of a service have volumes of their image on several nodes, and can stay there because they only
+    /// read their mounts. A writable folder would draw them to one node even if it were sent.
+    fn can_keep_replicas_apart(&self, spec: &ServiceSpec) -> bool {
+        self.nodes_of_replicas(spec).len() > 1
+            && spec.bind_mounts().all(|mount| !self.sources.is_writable(mount))
     }
 
     /// Returns the node that has the project's folder, if the service may run there.

@@ -15,9 +15,24 @@ use super::MountPlanner;
 
 impl MountPlanner<'_> {
     /// Returns the node that has the volumes of a service. The bindings of the leader decide. They do not cover the volumes
-    /// that an image declares, so running tasks stand in for those.
+    /// that an image declares, so running tasks, or the last nodes of the replicas, stand in for those.
     pub(super) fn node_of_volumes(&self, spec: &ServiceSpec) -> Option<&str> {
-        self.only_known_node(spec).or_else(|| self.node_of_running_users(spec))
+        let of_replicas = self.nodes_of_replicas(spec);
+        let of_all_replicas = of_replicas.first().copied().filter(|_| of_replicas.len() == 1);
+
+        self.only_known_node(spec).or_else(|| self.node_of_running_users(spec)).or(of_all_replicas)
+    }
+
+    /// Returns the available nodes on which the replicas of a service have volumes of their image, and may go on running.
+    pub(super) fn nodes_of_replicas(&self, spec: &ServiceSpec) -> BTreeSet<&str> {
+        let last_slot = spec.replicas_max().unwrap_or_default();
+        let slots = self.cluster.project.slot_nodes.get(spec.name()).into_iter().flatten();
+        let filled = slots.filter(|(slot, _)| **slot <= last_slot);
+
+        let mut node_ids = BTreeSet::from_iter(filled.map(|(_, node_id)| node_id.as_str()));
+        node_ids.retain(|id| self.node(id).is_some_and(Node::gets_tasks_now));
+        node_ids.retain(|id| self.is_allowed_on(spec, id));
+        node_ids
     }
 
     /// Returns the known node of the volumes of a service, if there is exactly one.

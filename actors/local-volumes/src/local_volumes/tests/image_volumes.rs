@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use actors_loops::orchestrator::task::awaits_its_node;
 use actors_placement::{
-    bindings::{Claim, VolumeHome, VolumeUser, claim},
+    bindings::{Claim, VolumeHome, VolumeUser, claim, unbound},
     spec::is_dirty,
 };
 use protocol::{
@@ -143,6 +143,17 @@ fn scaling_up_frees_the_first_replica_from_a_lost_node() {
     scale(&mut tx, 3);
 
     assert!(!awaits_its_node(&tx, &task));
+}
+
+#[test]
+fn node_of_a_replica_outlasts_its_tasks() {
+    let mut tx = project(2);
+    let task = run_task(&mut tx, &[PATH]);
+
+    commit(&mut tx, |tx| tx.remove(Kind::Task, task.id.as_id()).unwrap());
+
+    let node_ids = unbound::slot_nodes(&tx, tx.service_named("db").unwrap());
+    assert_eq!(node_ids, BTreeMap::from([(1, "down".to_owned())]));
 }
 
 #[test]

@@ -133,7 +133,7 @@ fn run_of_a_global_service_takes_any_of_its_copies_without_a_binding() {
     let (tx, run) = run_with_two_copies(make_global_in_project);
 
     let copies = ["a", "b"].map(|node| VolumeHome { volume: DATA.into(), node_id: node.into() });
-    assert_eq!(claim_of_first_task(&tx, &run), Claim::Prefer(copies.to_vec()));
+    assert_eq!(claim_of_first_task(&tx, &run), Claim::RequireAny(copies.to_vec()));
     assert!(VolumeUser::named(&tx, "run").is_none());
 }
 

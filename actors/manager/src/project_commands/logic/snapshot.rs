@@ -6,7 +6,7 @@ use std::{
 };
 
 use actors_placement::{
-    bindings::{MAIN, VolumeUser, of_volume},
+    bindings::{MAIN, VolumeUser, of_volume, unbound},
     succession::is_required_by_default,
 };
 use actors_state::store::View;
@@ -53,6 +53,7 @@ pub(super) fn take_for_deployment(view: &View, request: &PrepareRequest) -> Depl
     project.places = stored_places(view, &request.project);
     project.tasks = tasks_of(view, &project.services);
     project.bound_nodes = bound_nodes(view, request);
+    project.slot_nodes = slot_nodes(view, &project);
 
     let is_outside = |checkout: &ProjectCheckout| {
         checkout.sources.keys().any(|source| !Path::new(source).starts_with(&checkout.folder))
@@ -79,6 +80,17 @@ fn bound_nodes(view: &View, request: &PrepareRequest) -> BTreeMap<String, BTreeS
         nodes.insert(volume, node_ids);
     }
     nodes
+}
+
+/// Returns where the slots of the deployed and the removed services of a project have the volumes of their images.
+fn slot_nodes(view: &View, project: &DeployedProject) -> BTreeMap<String, BTreeMap<u64, String>> {
+    let record = view.project_data(&project.name).unwrap_or_default();
+    let mut by_service = unbound::slot_nodes_of_removed(view, &record);
+
+    for service in project.services.iter().filter_map(|one| view.service(&one.id.as_str().into())) {
+        by_service.insert(service.name().to_owned(), unbound::slot_nodes(view, service));
+    }
+    by_service
 }
 
 /// Whether a binding says where a volume is in use. Bindings outlive their users, and a job follows the main copy.

@@ -29,7 +29,7 @@ use super::{
 use crate::{
     bindings::{
         Claim, VolumeHome, VolumeUser, claim, copies, has_data_on, has_image_volumes,
-        image_volumes, shared_constraints,
+        image_volumes, shared_constraints, unbound,
     },
     group, singleton,
     spec::satisfies_constraints,
@@ -104,6 +104,7 @@ impl SchedulerState {
             Claim::Search => Vec::new(),
             Claim::Wait(reason) => return BoundPlacement::Wait(reason),
             Claim::Require(home) => return self.place_required(task, kind, &home),
+            Claim::RequireAny(homes) => return self.place_on_any(kind, &homes),
             Claim::Prefer(homes) => homes,
         };
 
@@ -113,6 +114,12 @@ impl SchedulerState {
                 Ok(chosen) => return BoundPlacement::Assign(chosen),
                 Err(failed) => failed,
             };
+
+            // A larger reservation, or a task that has come during a stop, must not cost the slot its data.
+            if failed == Filter::Resources && unbound::awaits_room_on(&self.view, task, &node.id) {
+                let remedy = "make room there, or drain it to start with empty volumes elsewhere";
+                return BoundPlacement::Wait(self.explain_unfit(&node, failed, Some(remedy)));
+            }
 
             // The node is only preferred, so the task does not wait for a fault there to end.
             let has_data =
@@ -152,6 +159,21 @@ impl SchedulerState {
         }
     }
 
+    /// Places a task on the first of some nodes that can run it, or says why the first one cannot.
+    fn place_on_any(&self, kind: &EquivalenceClass, homes: &[VolumeHome]) -> BoundPlacement {
+        let mut reason = None;
+
+        for node in homes.iter().map(DataNode::of) {
+            match self.try_node(kind, &node.id) {
+                Ok(chosen) => return BoundPlacement::Assign(chosen),
+                Err(failed) => {
+                    reason.get_or_insert_with(|| self.explain_unfit(&node, failed, None));
+                }
+            }
+        }
+        reason.map_or(BoundPlacement::WaitSilently, BoundPlacement::Wait)
+    }
+
     /// Returns the node on which the task's slot last ran, if the task reuses the volumes that its
     /// image declares with `VOLUME`. This serves the slots that are not bound to such volumes: those of
     /// several replicas, and those on nodes that do not report them.
@@ -162,12 +184,18 @@ impl SchedulerState {
 
         let in_slot = self.view.tasks_in_slot(&task.service_id, task.slot);
         let have_run = in_slot.filter(|earlier| earlier.running_since != 0);
-        let last = have_run.max_by_key(|earlier| earlier.created_index)?;
+        let last = have_run.max_by_key(|earlier| earlier.created_index);
+        let id = match last {
+            Some(last) => last.node_id.clone(),
+            // `stop` and `down` delete the tasks.
+            None => unbound::slot_node(&self.view, task)?,
+        };
+
         // The slot is being moved off that node on purpose.
-        if last.must_move || self.nodes_avoided_by(task).contains(&last.node_id) {
+        if last.is_some_and(|last| last.must_move) || self.nodes_avoided_by(task).contains(&id) {
             return None;
         }
-        Some(DataNode { id: last.node_id.clone(), volume: None })
+        Some(DataNode { id, volume: None })
     }
 
     /// Whether a replacement task may be assigned to the node of its predecessor, to pull its image there

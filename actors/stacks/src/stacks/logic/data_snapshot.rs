@@ -1,11 +1,15 @@
 //! Reads from the store what is known about the data of a project.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use actors_loops::orchestrator::task::is_wanted;
 use actors_placement::bindings::{
+    self,
     image_volumes::{self, report},
-    of_volume,
+    of_volume, unbound,
 };
 use actors_state::store::View;
 use protocol::{
@@ -17,7 +21,7 @@ use protocol::{
         DeployStackRequest, ImagePaths, LocalVolume, ProjectData, ProjectOrigin, ProjectRecord,
         ServiceImages, VolumeBinding,
     },
-    wire::{ServiceSpec, node_status::State},
+    wire::{Node, ServiceSpec, node_status::State},
     writers::Writer,
 };
 use rollout::{
@@ -34,6 +38,9 @@ pub(super) fn take(view: &View, project: &str) -> DataSnapshot {
     add_bindings(&mut snapshot, view, volumes_in(&record));
     for volume in record.first_images.keys() {
         snapshot.anonymous_copies.insert(volume.clone(), copies_in_all_slots(view, volume));
+    }
+    for (service, node_ids) in unbound::slot_nodes_of_removed(view, &record) {
+        add_slot_nodes(&mut snapshot, view, &service, node_ids);
     }
     snapshot.record = record;
 
@@ -192,6 +199,28 @@ fn add_image_volumes(snapshot: &mut DataSnapshot, view: &View, service: &Service
     add_bindings(snapshot, view, kept.iter().map(|volume| volume.name.as_str()));
     let names = kept.into_iter().map(|volume| (volume.path, volume.name)).collect();
     snapshot.image_volumes.insert(service.name().to_owned(), names);
+    add_slot_nodes(snapshot, view, service.name(), unbound::slot_nodes(view, service));
+}
+
+fn add_slot_nodes(
+    snapshot: &mut DataSnapshot,
+    view: &View,
+    service: &str,
+    node_ids: BTreeMap<u64, String>,
+) {
+    if node_ids.is_empty() {
+        return;
+    }
+
+    if snapshot.nodes.is_empty() {
+        snapshot.nodes.extend(view.nodes().map(|node| Node::from(&**node)));
+    }
+    snapshot.slot_nodes.insert(service.to_owned(), node_ids);
+}
+
+/// Adds the nodes of the volumes that a spec mounts.
+pub(super) fn add_volumes_of(snapshot: &mut DataSnapshot, view: &View, spec: &ServiceSpec) {
+    add_bindings(snapshot, view, sources(spec));
 }
 
 fn add_sent_volumes(snapshot: &mut DataSnapshot, record: &ProjectRecord) {
@@ -210,6 +239,9 @@ fn add_bindings<'v>(
             snapshot
                 .bound_volumes
                 .insert(volume.to_owned(), view.node_name(&binding.node_id).to_owned());
+        }
+        if bindings::record(view, volume).is_remote {
+            snapshot.remote_volumes.insert(volume.to_owned());
         }
     }
 }

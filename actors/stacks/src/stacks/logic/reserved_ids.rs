@@ -68,7 +68,8 @@ fn disown_earlier_tasks(tx: &mut Transaction, id: &ServiceId) -> Result<(), Erro
 }
 
 /// Returns what no task of a new service has reported yet, so that its first one goes to the node with the data. `None`
-/// if no volume of its image is bound or recorded. One that a deployment has found on a node is only recorded.
+/// if no volume of its image is bound or recorded, and no slot has a recorded node. A volume that a deployment has found on
+/// a node is only recorded.
 fn left_volumes(
     tx: &Transaction,
     spec: &ServiceSpec,
@@ -83,14 +84,15 @@ fn left_volumes(
         .map(|one| AdoptedVolume { slot: 1, path: one.target.clone(), name: one.location.clone() })
         .collect();
     let image = ReportedImage { name: container.image.clone(), paths, task_index: 0 };
-    let known = ServiceImages { images: vec![image], adopted_volumes };
+    let slot_nodes = record.slot_nodes.get(spec.name()).cloned().unwrap_or_default().node_ids;
+    let known = ServiceImages { images: vec![image], adopted_volumes, slot_nodes };
 
     let owner = VolumeOwner::new(spec.name(), 1, id.as_str());
     let mut volumes = known.images[0].paths.iter().map(|path| known.volume_at(owner, path));
     let is_recorded = |volume: &str| record.uses.iter().any(|one| one.location == volume);
     let has_data =
         volumes.any(|volume| binding(tx, &volume, MAIN).is_some() || is_recorded(&volume));
-    has_data.then_some(known)
+    (has_data || !known.slot_nodes.is_empty()).then_some(known)
 }
 
 fn record_of<'s>(tx: &Transaction, spec: &'s ServiceSpec) -> Option<(&'s str, ProjectData)> {

@@ -95,8 +95,14 @@ impl ServiceChange<'_> {
         };
 
         let image = |spec: &ServiceSpec| spec.container().map(|container| container.image.clone());
-        let may_change_image_volumes =
-            deployed.is_some_and(|spec| spec.is_of_project() && image(spec) != image(self.wanted));
+        let placement = |spec: &ServiceSpec| spec.task.as_ref().map(|task| task.placement.clone());
+        let may_change_image_volumes = deployed.is_some_and(|spec| {
+            let may_move_slots = placement(spec) != placement(self.wanted)
+                || spec.endpoint != self.wanted.endpoint
+                || spec.mode != self.wanted.mode;
+
+            spec.is_of_project() && (image(spec) != image(self.wanted) || may_move_slots)
+        });
 
         has_mounts(self.wanted) || deployed.is_some_and(has_mounts) || may_change_image_volumes
     }
@@ -108,6 +114,7 @@ impl ServiceChange<'_> {
         let mut data = DataSnapshot::default();
         if let Some(stored) = self.stored {
             data = data_snapshot::of_service(view, stored);
+            data_snapshot::add_volumes_of(&mut data, view, self.wanted);
             findings.extend(left_by_update(&stored.to_wire_without_history(), self.wanted, &data));
         }
 

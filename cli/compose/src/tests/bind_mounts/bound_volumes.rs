@@ -19,6 +19,19 @@ fn constraints(cluster: &mut Cluster, services: &str) -> Vec<String> {
 }
 
 #[test]
+fn read_only_folder_draws_no_replica_away_from_the_volumes_of_its_image() {
+    let service = "a: {image: a, volumes: ['./compose.yml:/conf:ro'], deploy: {replicas: 2}}";
+
+    for (node_ids, expected) in [(["n1", "n2"], ""), (["n2"; 2], ""), (["n1"; 2], "node.id==n1")] {
+        let of_slots = BTreeMap::from_iter((1..).zip(node_ids.map(str::to_owned)));
+        let slot_nodes = [("p_a".to_owned(), of_slots)].into();
+        let mut cluster = Cluster { slot_nodes, ..Cluster::default() };
+
+        assert_eq!(constraints(&mut cluster, service), [expected], "{node_ids:?}");
+    }
+}
+
+#[test]
 fn sidecar_joins_the_network_on_the_node_of_the_volume() {
     let services =
         "db: {image: a, volumes: [data:/data]}, side: {image: a, network_mode: 'service:db'}";

@@ -78,6 +78,7 @@ struct Cluster {
     volume_holders: BTreeMap<String, BTreeSet<String>>,
     volume_copies: BTreeMap<String, Nodes>,
     bound_nodes: BTreeMap<String, BTreeSet<String>>,
+    slot_nodes: BTreeMap<String, BTreeMap<u64, String>>,
     down_node: Option<&'static str>,
     /// Whether no service is deployed, as after `down`.
     is_removed: bool,
@@ -160,6 +161,7 @@ impl Cluster {
             tasks: vec![task],
             nodes,
             bound_nodes: self.bound_nodes.clone(),
+            slot_nodes: self.slot_nodes.clone(),
             places: self.record.clone(),
             id_prefix: self.plan_count.to_string(),
             ..Default::default()

@@ -113,7 +113,8 @@ fn heir<'d>(
     services.iter().filter(may_be_heir).min_by_key(|service| !service.continues(old))
 }
 
-fn is_top_level(path: &str) -> bool {
+/// Whether a path lies directly below the root, where unrelated programs use the same names.
+pub fn is_top_level(path: &str) -> bool {
     Path::new(path).parent() == Some(Path::new("/"))
 }
 

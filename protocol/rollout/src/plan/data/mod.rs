@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::{
     finding::Finding,
     swarm::{DataFacts, ImagePaths, LocalVolume, ProjectData},
-    wire::ServiceSpec,
+    wire::{Node, ServiceSpec},
 };
 
 pub use self::{
@@ -32,10 +32,16 @@ pub struct DataSnapshot {
     pub image_volumes: BTreeMap<String, BTreeMap<String, String>>,
     /// The slot of each single replica that is not in slot 1.
     pub slots: BTreeMap<String, u64>,
+    /// For each deployed or removed service: the ID of the node on which each slot has the volumes of its image.
+    pub slot_nodes: BTreeMap<String, BTreeMap<u64, String>>,
+    /// All nodes, if there are any `slot_nodes`.
+    pub nodes: Vec<Node>,
     /// The name of the node of each volume that has data.
     pub bound_volumes: BTreeMap<String, String>,
     /// The copies of each anonymous volume in all slots that a node can empty now, by its name in the first slot.
     pub anonymous_copies: BTreeMap<String, Vec<LocalVolume>>,
+    /// The volumes that nodes have reported as remote, such as external ones on NFS. They bind no task.
+    pub remote_volumes: BTreeSet<String>,
     /// The volumes that stand for sent folders.
     pub sent_volumes: BTreeSet<String>,
     /// The volumes that other projects or services have.

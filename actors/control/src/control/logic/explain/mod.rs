@@ -129,7 +129,8 @@ fn explained(view: &View, task: &Arc<Task>) -> TaskExplanation {
 /// Whether any suitable node would let a task start. No other node helps a task that waits for its
 /// volumes, or for the old task of a singleton, so its explanation does not compare nodes.
 fn can_use_any_node(view: &View, task: &Task) -> bool {
-    let waits_for_volumes = matches!(claim(view, task), Claim::Require(_) | Claim::Wait(_));
+    let waits_for_volumes =
+        matches!(claim(view, task), Claim::Require(_) | Claim::RequireAny(_) | Claim::Wait(_));
     !waits_for_volumes && singleton::awaited(view, task).is_none()
 }
 
