@@ -117,8 +117,12 @@ fn judged_rename(old: &DataUse, heir: &ServiceSpec, facts: &DataFacts) -> Findin
 pub(super) fn record_removal(record: &mut ProjectData, running: &Running, cluster: &DataSnapshot) {
     record.unbound_uses.retain(|one| !running.contains_key(&one.service));
 
-    for service in running.values() {
-        record.unbound_uses.extend(uses_of(service, cluster));
+    for (name, service) in running {
+        let uses = uses_of(service, cluster);
+        if let Some(spec) = service.spec.as_ref().filter(|_| !uses.is_empty()) {
+            record.programs.insert(name.clone(), program_of(spec).to_owned());
+        }
+        record.unbound_uses.extend(uses);
     }
     record.unbound_uses.retain(|one| record.reserved_service_ids.contains_key(&one.service));
 
@@ -291,6 +295,11 @@ mod tests {
         assert!(is_refused(&[], &running, &cluster));
         assert!(is_refused(&[], &Running::new(), &removed));
         assert!(!is_refused(&[DB.to_owned()], &running, &cluster));
+
+        let mut unrelated = renamed.clone();
+        unrelated.container_mut().unwrap().image = "minio".into();
+        let plan = plan_data(&[&unrelated], &[], &facts, &Running::new(), &removed);
+        assert!(plan.findings.iter().all(|finding| !finding.is_harm), "{:?}", plan.findings);
     }
 
     #[test]
