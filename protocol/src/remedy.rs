@@ -106,6 +106,7 @@ commands! {
     project_tasks(project) = "swarmctl -p {project} ps";
     up(service) = "swarmctl up {service}";
     up_with_overwrite(path) = "swarmctl up --overwrite {path}";
+    up_leaving_data(service) = "swarmctl up --leave-data {service}";
     down(service) = "swarmctl down {service}";
     restart(service) = "swarmctl restart {service}";
     logs(service) = "swarmctl logs {service}";

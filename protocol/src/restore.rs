@@ -6,8 +6,8 @@ use crate::{
     objects::unix_nanos,
     state::State,
     swarm::{
-        NodeReason, ProjectCommand, ProjectData, ProjectRecord, RestoredFolders, VolumeRecord,
-        data_use::Kind,
+        LastUse, NodeReason, ProjectCommand, ProjectData, ProjectRecord, RestoredFolders,
+        UsedPlace, VolumeRecord, data_use::Kind, last_use::Verdict,
     },
     wire::{NodeRole, Resource, StoreSnapshot, node_status},
 };
@@ -41,7 +41,7 @@ pub fn mark_objects(objects: &mut StoreSnapshot) {
 }
 
 /// Marks the records of local volumes and of projects among the resources of a backup. Tasks that require these volumes, or
-/// mount folders of these projects, then start only after the nodes have reported their copies.
+/// write to places of these projects, then start only after the nodes have reported their copies.
 pub fn mark_volumes(resources: &mut [Resource]) {
     edit_states(resources, |record: &mut VolumeRecord| record.is_restored = true);
     edit_states(resources, |record: &mut ProjectRecord| {
@@ -67,8 +67,65 @@ fn mark_end_of_knowledge(resource: &mut Resource) {
 }
 
 fn mark_folders(data: &mut ProjectData) {
-    if data.uses.iter().any(|data_use| data_use.kind() == Kind::NodePath) {
+    let has_folders = data.uses.iter().any(|data_use| data_use.kind() == Kind::NodePath);
+    let may_have_notes = !data.uses.is_empty() && !data.is_disposable();
+
+    if has_folders || may_have_notes {
         data.restored_folders = Some(RestoredFolders { is_waiting: true, ..Default::default() });
+    }
+}
+
+impl ProjectData {
+    /// Returns the places to which services have switched, without the restored managers knowing it.
+    pub fn lost_places(&self) -> impl Iterator<Item = &UsedPlace> {
+        let last_uses = self.restored_folders.iter().flat_map(|survey| &survey.last_uses);
+        let lost = last_uses.filter(|last| last.verdict() == Verdict::Lost);
+
+        lost.filter_map(|last| last.place.as_ref())
+    }
+
+    /// Whether a note is about one of the [`Self::lost_places`].
+    pub fn has_lost(&self, note: &UsedPlace) -> bool {
+        self.lost_places().any(|lost| lost.has_target_of(note) && lost.location == note.location)
+    }
+
+    /// Records that the place of a path was chosen on purpose after a restore, so that no note holds its tasks.
+    pub fn decide_place(&mut self, service: &str, target: &str) {
+        let Some(mut survey) = self.restored_folders.take() else { return };
+
+        let path =
+            UsedPlace { service: service.into(), target: target.into(), ..Default::default() };
+        survey.set_last_use(path, Verdict::Decided);
+        self.restored_folders = survey.remainder();
+    }
+}
+
+impl RestoredFolders {
+    /// Returns what is known about the path of a note.
+    pub fn last_use_of(&self, note: &UsedPlace) -> Option<&LastUse> {
+        self.last_uses.iter().find(|last| last.has_target_of(note))
+    }
+
+    /// Replaces what is known about the path of a note.
+    pub fn set_last_use(&mut self, note: UsedPlace, verdict: Verdict) {
+        self.last_uses.retain(|last| !last.has_target_of(&note));
+        self.last_uses.push(LastUse { place: Some(note), verdict: verdict.into() });
+    }
+
+    /// Drops what only further reports would need, if none is due. Returns `None` if nothing is left.
+    pub fn remainder(mut self) -> Option<Self> {
+        if !self.is_waiting && self.silent_node_ids.is_empty() {
+            self.began_at_unix_nanos = None;
+            self.chosen_volumes.clear();
+            self.last_uses.retain(|last| last.verdict() == Verdict::Lost);
+        }
+        Some(self).filter(|survey| *survey != Self::default())
+    }
+}
+
+impl LastUse {
+    fn has_target_of(&self, note: &UsedPlace) -> bool {
+        self.place.as_ref().is_some_and(|place| place.has_target_of(note))
     }
 }
 
@@ -117,6 +174,15 @@ mod tests {
 
         let restored_folders = Some(RestoredFolders { is_waiting: true, ..Default::default() });
         assert_eq!(resources, both_forms(ProjectData { restored_folders, ..data }));
+    }
+
+    #[test]
+    fn project_with_only_volumes_is_surveyed_too() {
+        let mut data = ProjectData { uses: vec![DataUse::default()], ..Default::default() };
+
+        mark_folders(&mut data);
+
+        assert!(data.restored_folders.is_some_and(|survey| survey.is_waiting));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::{
     image_volume::VolumeOwner,
     local_volume::{SLOT_SUFFIX, is_system_path},
     swarm::{DataUse, DeclaredVolumes, UsedPlace, UsedPlaces, data_use::Kind},
-    wire::{Mount, Task, mount::Type},
+    wire::{Mount, ServiceSpec, Task, mount::Type},
 };
 
 /// How many places a node notes for one project. Those of the oldest tasks are dropped.
@@ -56,9 +56,8 @@ impl UsedPlace {
             Kind::Volume
         };
 
-        let subpath = mount.volume_options.as_ref().map_or("", |options| &options.subpath);
         Some(Self {
-            subpath: normalized(subpath.trim_start_matches("./")),
+            subpath: subpath_of(mount),
             key: placed.map(|placed| placed.key.clone()).unwrap_or_default(),
             ..Self::at(kind, &mount.target, mount.source.trim_end_matches(SLOT_SUFFIX))
         })
@@ -98,6 +97,16 @@ impl UsedPlace {
         self.service == other.service && self.target == other.target
     }
 
+    /// Whether the place is what a mount shows, on whichever node.
+    pub fn is_source_of(&self, mount: &Mount) -> bool {
+        self.location == normalized(mount.first_volume()) && self.subpath == subpath_of(mount)
+    }
+
+    /// Whether the place is a folder on one node, and a service is pinned to another.
+    pub fn is_away_from(&self, spec: &ServiceSpec) -> bool {
+        self.is_path() && spec.required_node().is_some_and(|node| node != self.node_id)
+    }
+
     /// Returns the use that the record of the project would have for this place.
     pub fn to_use(&self) -> DataUse {
         DataUse {
@@ -133,6 +142,11 @@ impl UsedPlaces {
         self.places.sort_by_key(|place| Reverse(place.generation));
         self.places.truncate(PLACES_MAX);
     }
+}
+
+fn subpath_of(mount: &Mount) -> String {
+    let subpath = mount.volume_options.as_ref().map_or("", |options| &options.subpath);
+    normalized(subpath.trim_start_matches("./"))
 }
 
 /// Drops a trailing slash.

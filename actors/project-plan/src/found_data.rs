@@ -36,6 +36,7 @@ impl StoredProject {
 
         let mut specs = request.services.iter().filter_map(|service| service.spec.as_ref());
         self.data.complete_until_unix_nanos.is_some()
+            || self.data.lost_places().next().is_some()
             || specs
                 .any(|spec| !self.knows_service(spec.name()) || self.has_left_copies(spec.name()))
     }
@@ -57,7 +58,7 @@ impl StoredProject {
         node_name: impl Fn(&str) -> String,
     ) -> FoundData {
         let copies = Vec::from_iter(listed.iter().filter(|copy| is_current_copy(copy)));
-        let notes = collect_notes(listed, &copies, &node_name);
+        let notes = collect_notes(listed, &node_name);
 
         // Choose the newest place of each container path before dropping the deleted ones. Otherwise an older place, which
         // the service has left on purpose, would take the role of a deleted one.
@@ -78,8 +79,21 @@ impl StoredProject {
 
         // The choice of volumes above needed all current places. The result has only those that the managers lack.
         places.retain(|place| self.may_be_lost(place) && !self.knows_location(&place.location));
+
+        // The survey after a restore also knows of a return to a place that the record has as left or moved.
+        let lost = Vec::from_iter(notes.iter().filter(|note| self.is_lost_and_present(note)));
+        places.retain(|place| lost.iter().all(|note| !note.has_target_of(place)));
+        places.extend(lost.into_iter().cloned());
+
         places.truncate(FOUND_MAX);
         FoundData { places, volumes, ..Default::default() }
+    }
+
+    fn is_lost_and_present(&self, note: &UsedPlace) -> bool {
+        let is_on_its_node =
+            |lost: &UsedPlace| lost.has_target_of(note) && lost.node_id == note.node_id;
+
+        !note.is_missing && self.data.has_lost(note) && self.data.lost_places().any(is_on_its_node)
     }
 
     /// Returns the newest note about each path in a container. The recorded place of that path does not count, because a
@@ -145,14 +159,14 @@ impl StoredProject {
     }
 }
 
-/// Returns the notes in the `listed` answers, each with its node. A note about a volume that is not among the existing
-/// `copies` is marked as missing.
-fn collect_notes(
+/// Returns the notes in the `listed` answers, each with its node. A note about a volume of which no current copy is listed
+/// is marked as missing.
+pub fn collect_notes(
     listed: &[LocalVolume],
-    copies: &[&LocalVolume],
     node_name: &impl Fn(&str) -> String,
 ) -> Vec<UsedPlace> {
-    let existing = BTreeSet::from_iter(copies.iter().map(|copy| copy.name.as_str()));
+    let copies = listed.iter().filter(|copy| is_current_copy(copy));
+    let existing = BTreeSet::from_iter(copies.map(|copy| copy.name.as_str()));
 
     let mut notes = Vec::new();
     for answer in listed {
@@ -175,7 +189,7 @@ fn is_current_copy(listed: &LocalVolume) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use protocol::swarm::{StackService, data_use::Kind};
+    use protocol::swarm::{StackService, data_use::Kind, last_use::Verdict};
 
     use super::*;
 
@@ -232,6 +246,16 @@ mod tests {
         stored.data.left_uses.push(place(Kind::NodePath, FOLDER, 1).to_use());
 
         assert!(found_locations(&stored, &[note(Kind::NodePath, FOLDER, 1)]).is_empty());
+    }
+
+    #[test]
+    fn lost_return_to_data_that_was_left_is_found() {
+        let mut stored = shop();
+        stored.data.left_uses.push(place(Kind::NodePath, FOLDER, 1).to_use());
+        let survey = stored.data.restored_folders.get_or_insert_default();
+        survey.set_last_use(place(Kind::NodePath, FOLDER, 9), Verdict::Lost);
+
+        assert_eq!(found_locations(&stored, &[note(Kind::NodePath, FOLDER, 9)]), [FOLDER]);
     }
 
     #[test]

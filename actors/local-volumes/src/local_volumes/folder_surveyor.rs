@@ -1,4 +1,4 @@
-//! The control loop that asks the nodes for newer copies of directly mounted folders, after a restore of the managers.
+//! The control loop that asks the nodes for newer data of projects, after a restore or a repair of the managers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,10 +12,10 @@ use actors_state::{
         ExternalCall, FinishCall, KeyPage, ReconcileContext, ReconcileFn, ReconcilePlan,
         Reconciler, WorkQueue, project_keys,
     },
-    store::{Changes, View},
+    store::{Changes, View, project_key},
 };
 use futures_util::future::join_all;
-use protocol::id::Id;
+use protocol::{id::Id, objects::Node, restore::is_after_restore, swarm::LocalVolume};
 use tokio::time::Instant;
 
 use super::logic::{
@@ -34,6 +34,8 @@ pub struct FolderSurveyor {
     nodes: NodeCalls,
     /// The projects for the next survey.
     wanted: BTreeSet<String>,
+    /// The project of the last survey. The others get their turns before it is surveyed again.
+    last_project: String,
     is_surveying: bool,
     /// The answers that are not written yet, by project.
     answers: BTreeMap<String, Answers>,
@@ -48,6 +50,7 @@ impl FolderSurveyor {
         Self {
             nodes,
             wanted: BTreeSet::new(),
+            last_project: String::new(),
             is_surveying: false,
             answers: BTreeMap::new(),
             retries: BTreeSet::new(),
@@ -75,10 +78,33 @@ async fn ask_nodes(calls: &NodeCalls, view: &View, project: &str) -> Answers {
 
     let names = &restored_folders::names_to_search(view, project);
     let answers = nodes.map(|node| async move {
-        let copies = calls.find_volumes(view, node.id.as_str(), names, CALL_TIMEOUT).await.ok()?;
+        let copies = ask_node(calls, view, node, project, names).await?;
         Some((node.id.to_string(), copies))
     });
     join_all(answers).await.into_iter().flatten().collect()
+}
+
+/// Returns the volumes with these `names` on a node, and its other volumes and notes of a project. `None` if it fails to answer.
+async fn ask_node(
+    calls: &NodeCalls,
+    view: &View,
+    node: &Node,
+    project: &str,
+    names: &[String],
+) -> Option<Vec<LocalVolume>> {
+    let mut copies = Vec::new();
+    if !names.is_empty() {
+        copies = calls.find_volumes(view, node.id.as_str(), names, CALL_TIMEOUT).await.ok()?;
+    }
+    if !node.program().has_extensions() {
+        return Some(copies);
+    }
+
+    let asked = vec![node.id.clone()];
+    let (listed, errors) = calls.find_project_data(view, asked, project, CALL_TIMEOUT).await;
+    copies.extend(listed.into_iter().filter(|copy| !names.contains(&copy.name)));
+
+    errors.is_empty().then_some(copies)
 }
 
 impl Reconciler for FolderSurveyor {
@@ -86,8 +112,13 @@ impl Reconciler for FolderSurveyor {
 
     const NAME: &'static str = "folder-surveyor";
 
-    /// Only a restore gives this loop work, and a new leader finds that in its scan.
-    fn on_changes(&mut self, _: &View, _: &Changes, _: &mut WorkQueue<String>) {}
+    /// Only a restore gives this loop work, and a new leader finds that in its scan. But a deployment stores the record as it
+    /// was at its plan, which can take a survey back.
+    fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<String>) {
+        if is_after_restore(view.index()) {
+            queue.enqueue(changes.resources.keys().filter_map(project_key).map(str::to_owned));
+        }
+    }
 
     fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<String> {
         project_keys(view, after, count)
@@ -143,8 +174,11 @@ impl Reconciler for FolderSurveyor {
         if self.is_surveying {
             return Vec::new();
         }
-        let Some(project) = self.wanted.pop_first() else { return Vec::new() };
+        let next = self.wanted.iter().find(|project| **project > self.last_project);
+        let Some(project) = next.or(self.wanted.first()).cloned() else { return Vec::new() };
 
+        self.wanted.remove(&project);
+        self.last_project.clone_from(&project);
         self.is_surveying = true;
         let nodes = self.nodes.clone();
         let view = view.clone();

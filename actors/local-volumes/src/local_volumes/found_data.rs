@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use actors_placement::bindings::{of_volume, record};
+use actors_placement::bindings::{lost_switches::is_report_due, of_volume, record};
 use actors_state::store::View;
 use project_plan::found_data::StoredProject;
 use protocol::{
@@ -14,12 +14,12 @@ use protocol::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::VolumeCalls;
+use super::{VolumeCalls, logic::restored_folders};
 
 /// How long a deployment waits for the answers of all nodes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long it waits before that for the nodes to register with a restored manager that has just started.
+/// How long it waits before that for the nodes to register with, and report to, a restored manager that has just started.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -36,7 +36,7 @@ impl VolumeCalls {
         }
 
         if is_after_restore(self.store.view().index()) {
-            self.wait_for_registrations().await;
+            self.wait_for_first_reports(&request.project).await;
         }
         let view = self.store.view();
         let ready = nodes_in_state(&view, State::Ready).map(|node| node.id.clone()).collect();
@@ -65,9 +65,12 @@ impl VolumeCalls {
         Some(found)
     }
 
-    async fn wait_for_registrations(&self) {
+    async fn wait_for_first_reports(&self, project: &str) {
         let began = Instant::now();
-        let is_any_due = |view: &View| nodes_in_state(view, State::Unknown).next().is_some();
+        let is_any_due = |view: &View| {
+            let survey = restored_folders::progress(view, project).unwrap_or_default();
+            nodes_in_state(view, State::Unknown).next().is_some() || is_report_due(view, &survey)
+        };
 
         while began.elapsed() < REGISTRATION_TIMEOUT && is_any_due(&self.store.view()) {
             sleep(REGISTRATION_POLL_INTERVAL).await;

@@ -20,6 +20,7 @@ use protocol::{
 
 use super::{
     MAIN, SHARERS_MAX, UsedVolume, VolumeUser, binding, copies, global_runs, hook_volumes,
+    lost_switches,
     pinned::pinned_service,
     project_paths, record,
     remedies::{self, node_argument},
@@ -72,6 +73,9 @@ pub fn claim(view: &View, task: &Task) -> Claim {
         return Claim::Wait(reason);
     }
     if let Some(reason) = describe_held_path(view, task) {
+        return Claim::Wait(reason);
+    }
+    if let Some(reason) = lost_switches::describe_wait(view, task) {
         return Claim::Wait(reason);
     }
 

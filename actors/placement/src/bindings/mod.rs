@@ -14,6 +14,7 @@ mod global_runs;
 pub mod hook_volumes;
 pub mod image_volumes;
 mod keeping;
+pub mod lost_switches;
 pub mod pinned;
 pub mod project_paths;
 pub mod remedies;

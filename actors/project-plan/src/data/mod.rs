@@ -97,11 +97,15 @@ pub fn plan_data(
     claim_new_volumes(&mut record, &facts.external_volumes, cluster);
     record_external_volumes(&mut record, wanted, facts, running);
     found.record_completeness(&mut record, &before);
+    found.record_decisions(&mut record, &services, &before);
 
     // Drop the recorded move of a folder once a service writes to its earlier path, because another folder is there now.
     record
         .moved_folders
         .retain(|earlier, _| !services.iter().any(|service| service.writes_below(earlier)));
+
+    // A deployment that repeats a lost switch leaves only outdated data.
+    left_behind.retain(|data| !found.repeats_lost_switch(data, &services, &before));
 
     let findings = left_behind.iter().map(|data| data.judged(facts, cluster)).collect();
     let mut plan = DataPlan { record, findings };

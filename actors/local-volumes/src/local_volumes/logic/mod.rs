@@ -9,6 +9,7 @@ pub(super) mod generations;
 pub(super) mod group;
 pub(super) mod image_warnings;
 pub(super) mod keys;
+pub(super) mod last_uses;
 pub(super) mod listing;
 pub(super) mod move_reports;
 pub(super) mod moves;

@@ -24,7 +24,7 @@ use rand::RngCore;
 use super::{
     generations,
     group::{RebindCause, VolumeGroup},
-    has_data_on, refused,
+    has_data_on, last_uses, refused,
     removal::forget_copy,
     standing::describe_switch,
 };
@@ -176,7 +176,10 @@ impl CopyChoice {
         for copy in self.listed.iter().flatten().filter(|copy| copy.identity.is_some()) {
             generations::record_report(tx, copy)?;
         }
-        self.chosen_group().rebind(tx, self.target.id.as_str(), RebindCause::Choice)
+
+        let chosen = self.chosen_group();
+        last_uses::accept_volumes(tx, &chosen.volumes)?;
+        chosen.rebind(tx, self.target.id.as_str(), RebindCause::Choice)
     }
 }
 

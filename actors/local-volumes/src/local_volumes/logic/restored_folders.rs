@@ -1,5 +1,7 @@
 //! After a restore of the managers, finds the directly mounted folders that a move has turned into volumes since the backup.
-//! Such a volume is a newer copy of its folder.
+//! Such a volume is a newer copy of its folder. The same survey collects the notes for [`last_uses`].
+
+use std::time::Duration;
 
 use actors_placement::bindings::{
     copies, has_data_on, project_paths, record, unfinished_restores::path_key,
@@ -7,10 +9,11 @@ use actors_placement::bindings::{
 use actors_state::store::{self, Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
-    objects::Node,
+    objects::{Node, unix_nanos},
+    restore::RETURN_TIMEOUT,
     swarm::{
-        BindVolumeRequest, CopyRecord, LocalVolume, ProjectData, ProjectPath, RestoredFolders,
-        UnfinishedRestore,
+        BindVolumeRequest, CopyIdentity, CopyRecord, LocalVolume, ProjectData, ProjectPath,
+        RestoredFolders, UnfinishedRestore,
     },
     wire::node_status::State,
 };
@@ -18,7 +21,7 @@ use rand::RngCore;
 
 use super::{
     group::{Reach, VolumeGroup},
-    refused,
+    last_uses, refused,
     relocation::{GroupMove, check_services_can_leave},
     requests::CopyChoice,
     survey::{Answers, SILENT_MAX, lists_copies},
@@ -75,11 +78,18 @@ pub(crate) fn record_answers(
     let mut silent = Vec::from_iter(tx.nodes().filter(|node| is_silent(node)));
     silent.sort_by_key(|node| node.status.state() == State::Down);
 
-    let is_awaited = silent.first().is_some_and(|node| node.status.state() != State::Down);
+    // A node that is ready and cannot list its copies gets as long as one that has not returned.
+    let began_at = before.began_at_unix_nanos.unwrap_or_else(|| unix_nanos(&now));
+    let waited_nanos = u64::try_from(unix_nanos(&now).saturating_sub(began_at)).unwrap_or_default();
+    let is_awaited = Duration::from_nanos(waited_nanos) < RETURN_TIMEOUT
+        && silent.first().is_some_and(|node| node.status.state() != State::Down);
+
     let mut after = RestoredFolders {
         is_waiting: before.is_waiting && is_awaited,
         silent_node_ids: silent.iter().take(SILENT_MAX).map(|node| node.id.to_string()).collect(),
         rival_node_ids: before.rival_node_ids,
+        began_at_unix_nanos: Some(began_at),
+        ..Default::default()
     };
 
     // An awaited node may have a still newer copy. After the wait, tasks have run on the folder, so it has changes too.
@@ -100,6 +110,15 @@ pub(crate) fn record_answers(
             VolumeGroup::of_path(tx, path).replace_tasks(tx, now, random)?;
         }
     }
+
+    // An adoption changes the places and decides on them, so these are read only now.
+    let data = tx.project_data(project).unwrap_or_default();
+    if let Some(stored) = &data.restored_folders {
+        after.last_uses.clone_from(&stored.last_uses);
+        after.chosen_volumes.clone_from(&stored.chosen_volumes);
+    }
+    last_uses::record_notes(tx, &data, answers, &mut after);
+
     store_progress(tx, project, after)
 }
 
@@ -110,17 +129,33 @@ fn nodes_with_newer_copy<'a>(
     answers: &'a Answers,
 ) -> Vec<&'a String> {
     let name = path.name();
-    let is_newest = |copy: &LocalVolume| {
-        copy.name == name && copy.identity.as_ref().is_some_and(|identity| !identity.is_superseded)
-    };
-    let is_known = |node: &String| {
-        has_data_on(view, &name, node)
-            || record(view, &name).former_node_ids.contains(node)
-            || copies::stored(view, &name, node) != CopyRecord::default()
+    let is_newer = |node: &str, copy: &LocalVolume| {
+        let current = copy.identity.as_ref().filter(|identity| !identity.is_superseded);
+        copy.name == name
+            && current.is_some_and(|identity| !knows_copy(view, &name, node, identity))
     };
 
-    let with_copy = answers.iter().filter(|(_, copies)| copies.iter().any(is_newest));
-    with_copy.map(|(node, _)| node).filter(|node| !is_known(node)).collect()
+    let with_copy =
+        answers.iter().filter(|(node, copies)| copies.iter().any(|copy| is_newer(node, copy)));
+    with_copy.map(|(node, _)| node).collect()
+}
+
+/// Whether the store knows the copy with this identity. A node that the data has left may have got it again since, and
+/// then has a later generation.
+fn knows_copy(view: &View, volume: &str, node: &str, identity: &CopyIdentity) -> bool {
+    if has_data_on(view, volume, node) {
+        return true;
+    }
+
+    let stored = copies::stored(view, volume, node);
+    if let Some(known) = stored.expected.as_ref().and_then(|expected| expected.identity.as_ref()) {
+        return identity.generation <= known.generation;
+    }
+
+    // A release forgets a copy without marking it.
+    let record = record(view, volume);
+    let was_released = record.is_released && record.former_node_ids.iter().any(|id| id == node);
+    was_released || stored != CopyRecord::default()
 }
 
 /// Adopts a copy, unless its tasks could not run on that node. Returns whether it has done so.
@@ -176,6 +211,9 @@ pub(crate) fn adopt_copy(
         found.is_file = copy.has_single_file;
     }
 
+    let is_adopted = |location: &str| found_paths.iter().any(|found| found.provides(location));
+    last_uses::accept_locations(tx, &path.project, is_adopted)?;
+
     let names = Vec::from_iter(found_paths.iter().map(ProjectPath::name));
     GroupMove { group, found_paths }.relocate(tx, target, now, random)?;
 
@@ -202,6 +240,7 @@ pub(crate) fn adopt_copy(
 /// Records that an admin has chosen the present folder of a path. Its project then waits for no node.
 pub(crate) fn accept_folder(tx: &mut Transaction, path: &ProjectPath) -> Result<(), store::Error> {
     tx.remove_state::<UnfinishedRestore>(&path_key(path))?;
+    last_uses::accept_locations(tx, &path.project, |location| path.provides(location))?;
 
     if let Some(mut record) = tx.project(&path.project) {
         // The project folder may be a new one, which must not count as a loss of this data.
@@ -225,8 +264,7 @@ fn store_progress(
     progress.rival_node_ids.retain(|name, _| names.contains(name));
 
     let stored = tx.project_data(project).unwrap_or_default();
-    let restored_folders =
-        Some(progress).filter(|progress| *progress != RestoredFolders::default());
+    let restored_folders = progress.remainder();
     if stored.restored_folders == restored_folders {
         return Ok(());
     }

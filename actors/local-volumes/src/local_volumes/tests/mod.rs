@@ -12,6 +12,7 @@ mod dropped;
 mod group;
 mod group_members;
 mod image_volumes;
+mod last_uses;
 mod listing;
 mod moves;
 mod originals;

@@ -1,12 +1,12 @@
 //! The service `db` of the project `shop` mounts `./pg` directly from a node.
 
-use actors_placement::bindings::{Claim, claim, project_paths};
+use actors_placement::bindings::{Claim, claim, key, project_paths};
 use actors_state::store::Transaction;
 use protocol::{
     project_path::volume_of,
     swarm::{
-        BindVolumeRequest, CopyIdentity, LocalVolume, MountPlace, ProjectData, ProjectRecord,
-        RestoredFolders, SavedGroup, SavedVolume, VolumeRecord,
+        BindVolumeRequest, CopyExpectation, CopyIdentity, CopyRecord, LocalVolume, MountPlace,
+        ProjectData, ProjectRecord, RestoredFolders, SavedGroup, SavedVolume, VolumeRecord,
     },
     wire::{Mount, mount::Type},
 };
@@ -233,6 +233,31 @@ fn restored_manager_adopts_the_volume_that_a_folder_has_become() {
     assert!(
         matches!(claim(&tx, &running_task(&tx, "b")), Claim::Require(home) if home.node_id == "b")
     );
+}
+
+#[test]
+fn copy_on_a_node_that_the_folder_has_left_is_adopted_only_if_it_has_a_later_generation() {
+    for (generation, is_adopted) in [(2, false), (4, true)] {
+        let mut tx = project_on("a");
+        let waiting = Some(RestoredFolders { is_waiting: true, ..Default::default() });
+        let data = ProjectData { restored_folders: waiting, ..Default::default() };
+        tx.put_project_data("shop", Some(&data)).unwrap();
+
+        let record = VolumeRecord { former_node_ids: vec!["b".into()], ..Default::default() };
+        let left = CopyIdentity { id: "first".into(), generation: 2, is_superseded: true };
+        let expected = Some(CopyExpectation::chosen(left));
+        tx.put_state(&name(), &record).unwrap();
+        tx.put_state(&key(&name(), "b"), &CopyRecord { expected, ..Default::default() }).unwrap();
+
+        let identity = Some(CopyIdentity { id: "moved".into(), generation, is_superseded: false });
+        let copy =
+            LocalVolume { name: name(), node_id: "b".into(), identity, ..Default::default() };
+        let answers = [("b".to_owned(), vec![copy])].into();
+        let mut random = StdRng::seed_from_u64(1);
+        restored_folders::record_answers(&mut tx, "shop", &answers, NOW, &mut random).unwrap();
+
+        assert_eq!(project_paths::all(&tx).is_empty(), is_adopted, "{generation}");
+    }
 }
 
 #[test]

@@ -24,7 +24,11 @@ use super::{
     state::{InFlightAssignment, SchedulerState},
     strategy::is_packed,
 };
-use crate::{bindings::unfinished_restores, pull::predecessor, spec::is_dirty};
+use crate::{
+    bindings::{lost_switches, unfinished_restores},
+    pull::predecessor,
+    spec::is_dirty,
+};
 
 /// How many steps of a pass it costs to read the bindings of one task.
 const BOUND_STEPS: usize = 8;
@@ -190,7 +194,8 @@ impl SchedulerState {
         let place = self.nodes.at(index).expect("it has an id");
         let obstacle = first_failure(kind, place, static_failure)
             .map(|filter| sentence(StatusReason::Other, &[(filter, 1)], &kind.requirements.image))
-            .or_else(|| unfinished_restores::describe_wait(&self.view, &task));
+            .or_else(|| unfinished_restores::describe_wait(&self.view, &task))
+            .or_else(|| lost_switches::describe_wait(&self.view, &task));
 
         let reason = match obstacle {
             Some(reason) => reason,

@@ -11,6 +11,7 @@ use actors_state::store::{Changes, ObjectChange, View, project_key, state_key};
 use protocol::{
     id::{NodeId, TaskId, VolumeId},
     objects::{List, Service, Task, TaskState},
+    restore::is_after_restore,
     swarm::{UnfinishedRestore, VolumeRecord},
     wire::{GenericResource, VolumeAttachment},
 };
@@ -164,6 +165,10 @@ impl SchedulerState {
         // Global tasks wait for a restore too. Their reason also changes when its hold ends, which is in a record.
         let has_marks = self.view.states::<UnfinishedRestore>("").next().is_some();
         self.has_new_room |= has_marks && changes.resources.keys().any(is_record);
+
+        // After a restore of the managers, they also wait for the survey in the record of their project.
+        let has_project_changed = changes.resources.keys().any(|id| project_key(id).is_some());
+        self.has_new_room |= has_project_changed && is_after_restore(new_view.index());
     }
 
     /// Applies the change of one task.

@@ -1,6 +1,7 @@
 //! Judges a deployment by the data that the nodes have and the record lacks (see [`crate::found_data`]). A path takes that
 //! data if there is one candidate from the same origin. Otherwise the deployment stops, and names the candidates.
 
+mod lost_switches;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +31,7 @@ const NAMED_MAX: usize = 8;
 /// The found data that concerns the services of one deployment.
 pub(super) struct FoundUses<'f> {
     facts: &'f DataFacts,
+    wanted: Vec<&'f ServiceSpec>,
     /// The places that paths of these services have had.
     candidates: Vec<UsedPlace>,
     /// The services that will be created, and have no ID yet after which the volumes of their image are named.
@@ -51,6 +53,7 @@ impl<'f> FoundUses<'f> {
     ) -> Self {
         let mut uses = Self {
             facts,
+            wanted: wanted.to_vec(),
             candidates: Vec::new(),
             services_without_id: Vec::new(),
             unbound_ids: BTreeMap::new(),
@@ -133,10 +136,10 @@ impl<'f> FoundUses<'f> {
         for service in services {
             let own = self.candidates.iter().filter(|place| place.service == service.name);
             let (still_mounted, mut missed): (Vec<_>, Vec<_>) =
-                own.partition(|place| service.continues(&place.to_use()));
+                own.partition(|place| self.has_place(service, place, before));
 
             // If the record knows the data, the caller has already reported that the service leaves it.
-            missed.retain(|place| !before.uses.contains(&place.to_use()));
+            missed.retain(|place| !before.uses.contains(&place.to_use()) || before.has_lost(place));
             if !missed.is_empty() {
                 plan.findings.push(self.missed_data(service.name, &missed));
                 plan.record.left_uses.extend(missed.iter().map(|place| place.to_use()));

@@ -3,9 +3,12 @@
 use protocol::{
     anonymous_volume::name_in_files,
     compose_project::keep_image_volumes,
-    swarm::ImagePaths,
-    wire::{ContainerSpec, ReplicatedService, service_spec::Mode, task_spec::Runtime},
+    swarm::{ImagePaths, last_use::Verdict},
+    wire::{
+        ContainerSpec, Mount, ReplicatedService, Service, service_spec::Mode, task_spec::Runtime,
+    },
 };
+use rollout::plan::data::DataSnapshot;
 
 use super::*;
 use crate::data::plan_data;
@@ -133,4 +136,59 @@ fn replicas_return_to_the_noted_volumes_of_their_image() {
     let plan = plan_data(&[&spec], &[], &facts, &Running::new(), &Default::default());
 
     assert_eq!(plan.record.next_service_id(SERVICE), Some(&*id("a")));
+}
+
+fn mounting(volume: &str) -> ServiceSpec {
+    let mut spec = database();
+    spec.container_mut().unwrap().mounts = vec![Mount::of_project_volume("shop", volume, "/data")];
+    spec
+}
+
+fn newer_place() -> UsedPlace {
+    UsedPlace { service: SERVICE.into(), ..UsedPlace::at(Kind::Volume, "/data", "new") }
+}
+
+/// Plans a deployment that mounts a volume, after the managers have lost the switch from `old` to `new`.
+fn plan_after_lost_switch(volume: &str, facts: &DataFacts) -> DataPlan {
+    let deployed = Service { spec: Some(mounting("old")), ..Default::default() };
+    let running = Running::from([(SERVICE.to_owned(), deployed)]);
+
+    let bound_volumes = [("old".to_owned(), "n1".to_owned())].into();
+    let mut cluster = DataSnapshot { bound_volumes, ..Default::default() };
+    let survey = cluster.record.restored_folders.get_or_insert_default();
+    survey.set_last_use(newer_place(), Verdict::Lost);
+
+    plan_data(&[&mounting(volume)], &[], facts, &running, &cluster)
+}
+
+fn facts_with_newer_place() -> DataFacts {
+    let found = FoundData { places: vec![newer_place()], ..Default::default() };
+    DataFacts { found: Some(found), ..Default::default() }
+}
+
+#[test]
+fn deployment_that_repeats_a_lost_switch_needs_no_flag_and_ends_the_wait() {
+    let plan = plan_after_lost_switch("new", &facts_with_newer_place());
+
+    assert!(plan.findings.is_empty(), "{:?}", plan.findings);
+    assert_eq!(plan.record.restored_folders, None);
+}
+
+#[test]
+fn deployment_stays_on_the_outdated_place_only_if_the_newer_data_is_left() {
+    let mut facts = facts_with_newer_place();
+    assert!(plan_after_lost_switch("old", &facts).findings.iter().any(|finding| finding.is_harm));
+
+    facts.leaving_services.push(SERVICE.into());
+    let plan = plan_after_lost_switch("old", &facts);
+
+    assert!(plan.findings.iter().all(|finding| !finding.is_harm));
+    assert_eq!(plan.record.restored_folders, None);
+}
+
+#[test]
+fn change_that_has_not_asked_the_nodes_does_not_end_the_wait_for_a_lost_switch() {
+    let plan = plan_after_lost_switch("old", &DataFacts::default());
+
+    assert!(plan.record.has_lost(&newer_place()));
 }
