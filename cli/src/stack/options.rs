@@ -62,6 +62,8 @@ pub(super) struct DeployOptions {
     /// Whether the deployment prepares a run. It then leaves standard output alone.
     #[arg(skip)]
     pub(super) is_for_run: bool,
+    /// Whether the services are only checked for a run that has a command of its own.
+    pub(super) has_run_command: bool,
     /// Whether only the files of a project are sent, for `restart`.
     #[arg(skip)]
     pub(super) is_for_restart: bool,

@@ -205,6 +205,20 @@ fn second_writer_is_refused_without_any_facts_of_the_client() {
 }
 
 #[test]
+fn run_is_no_second_writer_if_it_has_a_command_of_its_own() {
+    let deployed = with_volume(spec(WEB));
+
+    for has_run_command in [true, false] {
+        let mut request = request(with_volume(spec("a_tool")), ServiceFacts::default());
+        request.inactive_services = vec![WEB.into()];
+        request.facts.as_mut().unwrap().has_run_command = has_run_command;
+
+        let outcome = writers::check(&request, &cluster(&deployed, &[Runs]));
+        assert_eq!(outcome.is_ok(), has_run_command);
+    }
+}
+
+#[test]
 fn renewal_is_refused_while_a_manager_could_not_continue_it() {
     let deployed = spec(WEB);
     let engine = Some(EngineDescription::default());

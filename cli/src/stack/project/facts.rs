@@ -104,6 +104,7 @@ impl FactSources<'_> {
             services,
             overwrites,
             is_for_run: self.options.is_for_run,
+            has_run_command: self.options.has_run_command,
             ..of_command(self.stack, self.options)
         })
     }

@@ -71,6 +71,11 @@ pub fn check(
     request: &DeployStackRequest,
     cluster: &ClusterFacts<'_>,
 ) -> Result<Vec<Finding>, String> {
+    // Such a run is no second server. Like a job, it is meant to work beside one.
+    if request.facts.as_ref().is_some_and(|facts| facts.has_run_command) {
+        return Ok(Vec::new());
+    }
+
     let mut change = WriterChange {
         inactive: request.inactive_services.iter().map(String::as_str).collect(),
         is_required_by_default: cluster.is_required_by_default,

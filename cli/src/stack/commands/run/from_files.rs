@@ -126,8 +126,12 @@ async fn deploy_prerequisites(
         Box::pin(rehearse(&mut project.client, run_stack.clone(), options)).await?;
     }
 
-    let deployment =
-        DeployOptions { prune: Some(flags.remove_orphans), ..deploy_options(flags, files) };
+    // The dependencies start with their own commands.
+    let deployment = DeployOptions {
+        prune: Some(flags.remove_orphans),
+        has_run_command: false,
+        ..deploy_options(flags, files)
+    };
     deploy_stack(prerequisites, deployment, connection).await?;
     project.refresh().await?;
     Ok(())
@@ -178,6 +182,7 @@ fn deploy_options(flags: &Preparation, files: &ProjectFiles) -> DeployOptions {
         pull: flags.pull.map(Into::into),
         is_named: files.has_project_name(),
         is_for_run: true,
+        has_run_command: flags.has_command,
         acceptance: flags.acceptance.clone(),
         ..Default::default()
     }

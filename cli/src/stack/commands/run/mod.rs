@@ -72,6 +72,9 @@ struct Preparation {
     remove_orphans: bool,
     #[command(flatten)]
     acceptance: Acceptance,
+    /// Whether a command or an entrypoint replaces that of the service.
+    #[arg(skip)]
+    has_command: bool,
 }
 
 /// Implements `swarmctl run SERVICE [COMMAND]`: runs the command in a new task with the settings of the service. Unless
@@ -79,11 +82,13 @@ struct Preparation {
 ///
 /// A job with a schedule is run as it is deployed, unless a command or a flag changes its settings.
 pub(super) async fn run(
-    flags: RunInProject,
+    mut flags: RunInProject,
     files: ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
     let (given_name, command) = service_and_command(flags.words.clone());
+    flags.preparation.has_command = !command.is_empty() || flags.entrypoint.is_some();
+
     let mut project = DeployedProject::open(&files, connection).await?;
     let key = match project.service(&given_name) {
         Ok(service) => project.key_of(service).to_owned(),
