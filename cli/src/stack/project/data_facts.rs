@@ -135,12 +135,7 @@ impl LocalData {
 
             let leads_to_original = here.canonicalize().is_ok_and(|resolved| resolved == original);
             if !leads_to_original && copied_folder::has_data_of(&here, original) {
-                return Err(Error::Failed(format!(
-                    "nothing was deployed, because this folder has a copy of {key}, but the project \
-                     uses {}: to use the copy, add --reset-mounts; to keep the original, run `up` in \
-                     {used_folder} first",
-                    place.path
-                )));
+                return Err(Error::Failed(describe_copy(key, place, &used_folder)));
             }
         }
         Ok(())
@@ -188,6 +183,32 @@ impl LocalData {
     }
 }
 
+/// Says how to choose between this folder's copy of `key`, and its recorded `place` in `used_folder`.
+fn describe_copy(key: &str, place: &MountPlace, used_folder: &str) -> String {
+    let path = &place.path;
+    let history = if place.restoration.is_empty() { "" } else { ", which a restore has filled" };
+
+    // After a move of the project folder, a restore creates the old folder again with nothing but the data.
+    let way_to_keep = if has_yaml_file(Path::new(used_folder)) {
+        format!("run `up` in {used_folder} first")
+    } else {
+        format!("rename {key} here, move {path} into its place, and add --reset-mounts")
+    };
+
+    format!(
+        "nothing was deployed, because this folder has a copy of {key}, but the project uses \
+         {path}{history}: to use the copy, add --reset-mounts; to keep the original, {way_to_keep}"
+    )
+}
+
+fn has_yaml_file(folder: &Path) -> bool {
+    let mut entries = fs::read_dir(folder).into_iter().flatten().flatten();
+
+    entries.any(|entry| {
+        entry.path().extension().is_some_and(|ending| ending == "yaml" || ending == "yml")
+    })
+}
+
 fn look_at(path: &Path) -> FoundPath {
     // A path that this user may not look at counts as present.
     let is_missing = path.try_exists().is_ok_and(|exists| !exists);
@@ -197,5 +218,23 @@ fn look_at(path: &Path) -> FoundPath {
         lacks_files: is_missing || is_empty_folder(path),
         has_no_entry: fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none()),
         resolved_path: path.canonicalize().unwrap_or_default().display().to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn up_in_the_other_folder_is_advised_only_if_that_has_compose_files() {
+        let folder = tempfile::tempdir().unwrap();
+        let used_folder = folder.path().display().to_string();
+        let place = MountPlace { path: format!("{used_folder}/data"), ..Default::default() };
+        let advice = || describe_copy("./data", &place, &used_folder);
+        assert!(advice().contains("into its place"), "{}", advice());
+
+        fs::write(folder.path().join("compose.yaml"), "").unwrap();
+
+        assert!(advice().contains("run `up` in"), "{}", advice());
     }
 }
