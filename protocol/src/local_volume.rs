@@ -107,11 +107,15 @@ impl Mount {
 
     /// Whether the volume stands for a folder of its node, as with the driver options `o: bind` and `device`.
     pub fn is_folder_volume(&self) -> bool {
-        let flags = self.driver().and_then(|driver| driver.options.get("o"));
-        let is_bound_folder = flags
-            .is_some_and(|flags| flags.split(',').any(|flag| flag == "bind" || flag == "rbind"));
+        self.driver().and_then(|driver| folder_of_volume(&driver.options)).is_some()
+    }
 
-        is_bound_folder && self.is_device_volume()
+    /// Returns the path of its node that the mount shows, directly or through a volume that stands for a folder.
+    pub fn node_path(&self) -> Option<&str> {
+        if self.r#type() == Type::Bind {
+            return Some(&self.source);
+        }
+        folder_of_volume(&self.driver()?.options)
     }
 
     fn driver(&self) -> Option<&Driver> {
@@ -122,6 +126,12 @@ impl Mount {
     fn has_placeholder(&self, name: &str) -> bool {
         self.source.contains("{{") && self.source.contains(name)
     }
+}
+
+/// Returns the folder of its node for which a volume with these driver options stands.
+pub fn folder_of_volume(options: &BTreeMap<String, String>) -> Option<&str> {
+    let is_bound = options.get("o")?.split(',').any(|flag| flag == "bind" || flag == "rbind");
+    options.get("device").filter(|_| is_bound).map(String::as_str)
 }
 
 impl TaskSpec {

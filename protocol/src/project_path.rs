@@ -30,6 +30,17 @@ pub fn may_be_data(name: &OsStr, is_folder: bool) -> bool {
     if is_folder { name != ".git" } else { !name.as_encoded_bytes().starts_with(b".") }
 }
 
+/// Whether `name` is one that a move or a restore gives to other files of `original`, as `data.moved-ID` is for `data`.
+pub fn is_set_aside(name: &Path, original: &Path) -> bool {
+    let Some((stem, ending)) = name.to_str().and_then(|name| name.rsplit_once('.')) else {
+        return false;
+    };
+    let Some((cause, id)) = ending.split_once('-') else { return false };
+
+    let is_id = id.len() == 8 && id.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    is_id && ["moved", "arriving", "before"].contains(&cause) && Path::new(stem) == original
+}
+
 impl ProjectPath {
     /// Returns its name in moves and backups, which is that of its volume after a move.
     pub fn name(&self) -> String {
@@ -135,6 +146,18 @@ impl crate::wire::ServiceSpec {
     pub fn bind_mounts(&self) -> impl Iterator<Item = &Mount> {
         let mounts = self.container().into_iter().flat_map(|container| &container.mounts);
         mounts.filter(|mount| mount.r#type() == Type::Bind)
+    }
+
+    /// Returns the paths of its node that the service mounts, directly or through volumes that stand for folders.
+    pub fn node_paths(&self) -> impl Iterator<Item = &str> {
+        let mounts = self.container().into_iter().flat_map(|container| &container.mounts);
+        mounts.filter_map(Mount::node_path)
+    }
+
+    /// Returns the volumes of the service that stand for folders of its node.
+    pub fn folder_volumes(&self) -> impl Iterator<Item = &Mount> {
+        let mounts = self.container().into_iter().flat_map(|container| &container.mounts);
+        mounts.filter(|mount| mount.is_folder_volume())
     }
 }
 

@@ -10,6 +10,7 @@ mod engine_objects;
 mod folder_originals;
 mod images;
 mod kind;
+mod mounted_paths;
 mod mounts;
 mod networks;
 mod observed_container;

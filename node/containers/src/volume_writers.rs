@@ -10,6 +10,7 @@ use protocol::swarm::{LocalVolume, ProjectPath};
 use crate::{
     EngineVolumes, NodeEngine,
     engine::answers::{self, items, text},
+    mounted_paths::MountedPaths,
     mounts::folder_places::FolderPlaces,
     observed_container::ObservedContainer,
     read,
@@ -77,12 +78,13 @@ pub(crate) async fn list_writers(
 
     let mut by_name =
         BTreeMap::from_iter(volumes.iter().map(|volume| (volume.name.clone(), volume.clone())));
+    let paths = MountedPaths::load_for(node, &by_name).await?;
     let mut writers = Vec::new();
 
     for container in listed {
         let mut volumes = BTreeMap::new();
         for mount in items(&container["Mounts"]).filter(|mount| mount["RW"] == true) {
-            if let Some(volume) = used_by(mount, &mut by_name) {
+            if let Some(volume) = used_by(mount, &paths, &mut by_name) {
                 volumes.insert(text(&mount["Destination"]).to_owned(), volume.name.clone());
             }
         }

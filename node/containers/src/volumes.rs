@@ -32,6 +32,7 @@ use super::{
 };
 use crate::{
     kind::{ENGINE, ExecutorKind},
+    mounted_paths::MountedPaths,
     mounts::folder_places::{FolderFacts, FolderPlaces},
     mounts::source_disks::{Presence, SourceDisks, mount_points},
     mounts::superseded_folders::find_mark,
@@ -228,6 +229,7 @@ impl EngineVolumes {
         &self,
         volumes: &mut BTreeMap<String, LocalVolume>,
     ) -> Result<(), EngineError> {
+        let paths = MountedPaths::load_for(&self.node, volumes).await?;
         let options = ListContainersOptions { all: true, ..ListContainersOptions::default() };
         let list = |docker| answers::list_containers(docker, options);
         for container in read(&self.node.engine, list).await? {
@@ -240,7 +242,17 @@ impl EngineVolumes {
                 ["running", "paused", "restarting"].contains(&text(&container["State"]));
 
             for mount in items(&container["Mounts"]) {
-                let Some(volume) = used_by(mount, volumes) else { continue };
+                let is_reading = is_running && mount["RW"] == false;
+                if is_reading && let Some(path) = paths.find(mount, volumes) {
+                    match task {
+                        Some(creator) => {
+                            path.reading_task_ids.push(self.node.takeovers.owner(creator))
+                        }
+                        None => path.outside_readers.push(name.to_owned()),
+                    }
+                }
+
+                let Some(volume) = used_by(mount, &paths, volumes) else { continue };
                 match task {
                     Some(creator) => volume.task_ids.push(self.node.takeovers.owner(creator)),
                     None => volume.containers.push(name.to_owned()),
@@ -282,19 +294,18 @@ async fn look_at_all(
 /// Returns the volume that a mount of a container uses, or the path of a project to which it can write.
 pub(super) fn used_by<'v>(
     mount: &Value,
+    paths: &MountedPaths,
     volumes: &'v mut BTreeMap<String, LocalVolume>,
 ) -> Option<&'v mut LocalVolume> {
     let source = Path::new(text(&mount["Source"]));
-    if let Some(name) =
-        mount["Name"].as_str().or_else(|| sent_folder::parts::volume_of_link(source))
-    {
-        return volumes.get_mut(name).filter(|volume| volume.project_path.is_none());
+    let name = mount["Name"].as_str().or_else(|| sent_folder::parts::volume_of_link(source));
+    let is_listed =
+        |name: &&str| volumes.get(*name).is_some_and(|copy| copy.project_path.is_none());
+    if let Some(name) = name.filter(is_listed) {
+        return volumes.get_mut(name);
     }
 
-    let mut paths = volumes
-        .values_mut()
-        .filter(|volume| volume.project_path.as_ref().is_some_and(|path| path.is_written));
-    paths.find(|volume| source.starts_with(&volume.path) && mount["RW"] == true)
+    paths.find(mount, volumes).filter(|_| mount["RW"] == true)
 }
 
 /// Converts a volume that the engine has listed. A volume without this executor's owner label is

@@ -75,6 +75,16 @@ impl PinnedService {
             ));
         }
 
+        // The options of a volume are fixed, so it would still lead to the old path.
+        let mut folder_volumes = self.service.spec.folder_volumes();
+        if let Some(mount) = folder_volumes.find(|mount| mount.node_path().is_some_and(is_copied)) {
+            return Some(format!(
+                "{name} mounts {} through the volume {}, and not directly",
+                mount.node_path()?,
+                mount.source
+            ));
+        }
+
         let mut addresses =
             self.service.task_spec()?.instructions().port_addresses().map(|port| port.address);
         if let Some(address) =

@@ -106,7 +106,7 @@ fn add_path(paths: &mut Vec<ProjectPath>, path: ProjectPath) {
 
 /// Returns those of the paths of a project of which a service sees any files.
 pub fn seen_paths(spec: &ServiceSpec, mut paths: Vec<ProjectPath>) -> Vec<ProjectPath> {
-    let mut sources = Vec::from_iter(spec.bind_mounts().map(|mount| mount.source.as_str()));
+    let mut sources = Vec::from_iter(spec.node_paths());
     sources.retain(|source| paths.iter().any(|path| path.provides(source)));
 
     paths.retain(|path| {

@@ -19,6 +19,7 @@ use protocol::swarm::{FolderOriginal, ProjectPath, folder_original::Step};
 use self::{renames::OriginalPath, tracked_files::TrackedFiles};
 use crate::{
     engine::answers::{self, items, text},
+    mounted_paths::MountedPaths,
     mounts::{folder_places::FolderFacts, superseded_folders::SupersededFolders},
     read,
     volumes::EngineVolumes,
@@ -127,11 +128,12 @@ impl EngineVolumes {
 
     /// Returns the name of a running container that mounts a path or a part of it.
     async fn running_user_of(&self, path: &Path) -> Result<Option<String>, StorageError> {
+        let paths = MountedPaths::load(&self.node).await?;
         let list = |docker| answers::list_containers(docker, ListContainersOptions::default());
 
         for container in read(&self.node.engine, list).await? {
             let mut mounts = items(&container["Mounts"]);
-            if mounts.any(|mount| Path::new(text(&mount["Source"])).starts_with(path)) {
+            if mounts.any(|mount| paths.is_within(mount, path)) {
                 return Ok(Some(text(&container["Names"][0]).trim_start_matches('/').to_owned()));
             }
         }

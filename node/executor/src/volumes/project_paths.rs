@@ -13,7 +13,7 @@ use node_os::blocking::spawn_blocking;
 use protocol::{
     local_volume::DOCKER,
     project_path::FILE_NAME,
-    swarm::{ArchivePart, FolderState, LocalVolume, ProjectPath},
+    swarm::{ArchivePart, FolderState, LocalVolume, MountPlace, ProjectPath},
 };
 use tokio::sync::mpsc;
 
@@ -29,7 +29,7 @@ use super::{
 const STAGING_FOLDER: &str = ".swarm-incoming";
 
 impl NodeVolumes {
-    /// Returns the paths that exist, with the containers that can write to them.
+    /// Returns the paths that exist, with the containers that use them.
     pub(super) async fn list_paths(
         &self,
         paths: Vec<ProjectPath>,
@@ -43,6 +43,12 @@ impl NodeVolumes {
             }
 
             asked.set_state(containers.folder_state(&asked).await?);
+
+            if asked.is_created_if_unused && asked.state() == FolderState::Unrecorded {
+                let key = asked.key.clone();
+                on_disk(asked.path.as_ref(), move |path: &Path| create_in_project(path, &key))
+                    .await?;
+            }
 
             let path = PathBuf::from(&asked.path);
             match spawn_blocking(move || describe(asked))
@@ -189,6 +195,18 @@ async fn is_special(path: &str) -> bool {
     spawn_blocking(look).await.unwrap_or(false)
 }
 
+/// Creates a missing folder as its first task would. If the project folder is gone too, the data may have left with it.
+fn create_in_project(path: &Path, key: &str) -> io::Result<()> {
+    let place = MountPlace { path: path.display().to_string(), ..Default::default() };
+    let has_project_folder =
+        place.project_folder(key).is_some_and(|folder| Path::new(&folder).is_dir());
+
+    if has_project_folder && !path.is_symlink() {
+        create_folder(path)?;
+    }
+    Ok(())
+}
+
 fn describe(asked: ProjectPath) -> io::Result<LocalVolume> {
     let path = fs::canonicalize(&asked.path)?;
     let metadata = path.metadata()?;
@@ -238,4 +256,22 @@ fn prepare_parent(path: &Path) -> io::Result<PathBuf> {
         ));
     }
     Ok(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unused_folder_is_created_only_in_a_project_folder_that_exists() {
+        let project = tempfile::tempdir().unwrap();
+        let present = project.path().join("var/out");
+        let moved_away = project.path().join("gone/var/out");
+
+        create_in_project(&present, "./var/out").unwrap();
+        create_in_project(&moved_away, "./var/out").unwrap();
+
+        assert!(present.is_dir());
+        assert!(!moved_away.exists());
+    }
 }

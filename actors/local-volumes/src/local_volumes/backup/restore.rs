@@ -14,7 +14,7 @@ use crate::{
         calls::VolumeCalls,
         logic::{
             backup::restore::{GroupRestore, is_ready, record_origin},
-            refused,
+            folder_users, refused,
             transfer::aside_name,
         },
     },
@@ -58,11 +58,16 @@ impl VolumeCalls {
 
         let target = placement.node_id;
         let work = async {
+            for present in self.find_with_paths(&target, &[], &restore.paths()).await? {
+                folder_users::check_restorable(&self.store.view(), &present)?;
+            }
+
             self.stop_users(&restore, &lease).await?;
             self.receive_group(&restore, &target, archives, &lease).await
         };
         let mut warnings = self.while_leased(&lease, work).await?;
         let listed = self.find_with_paths(&target, &[], &restore.paths()).await?;
+        warnings.extend(self.restart_readers(listed.clone()).await?);
         warnings.extend(self.change_pins(&restore, &target).await?);
 
         let message = format!("restored {} on {}", restore.saved.label(), placement.node_name);
@@ -230,6 +235,18 @@ impl VolumeCalls {
         let id = lease.id.clone();
         let target = target.to_owned();
         self.write(move |tx| restore.mark(tx, &id, &target)).await
+    }
+
+    /// Gives the restored files to the services that read them without being held, and returns a note on each.
+    async fn restart_readers(&mut self, restored: Vec<LocalVolume>) -> Result<Vec<String>, Error> {
+        if restored.iter().all(|copy| copy.project_path.is_none()) {
+            return Ok(Vec::new());
+        }
+
+        let now = self.now;
+        // A clone of the generator would repeat the IDs of the tasks that the hold has created.
+        let mut random = StdRng::seed_from_u64(self.random.next_u64());
+        self.write(move |tx| folder_users::restart_readers(tx, &restored, now, &mut random)).await
     }
 
     /// Pins the services of a lost node to `target`, and returns a warning for each. A service can fill a transaction.

@@ -5,6 +5,7 @@
 pub(super) mod adoption;
 pub(super) mod backup;
 pub(super) mod dropped;
+pub(super) mod folder_users;
 pub(super) mod generations;
 pub(super) mod group;
 pub(super) mod image_warnings;

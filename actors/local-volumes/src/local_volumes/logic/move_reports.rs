@@ -92,7 +92,7 @@ fn remaining_readers<'v>(view: &'v View, stored: &VolumeMove) -> impl Iterator<I
         .filter(|service| {
             service.spec.required_node().is_none_or(|node| node == stored.from_node_id)
         })
-        .filter(move |service| service.spec.bind_mounts().any(|mount| overlaps(&mount.source)))
+        .filter(move |service| service.spec.node_paths().any(overlaps))
         .map(|service| service.name())
 }
 

@@ -95,7 +95,7 @@ pub(crate) fn check_import(view: &View, name: &str, node: &str) -> Result<(), Er
 }
 
 /// Names a service or an outside container that uses a copy without being bound to it.
-fn unbound_user(view: &View, copy: &LocalVolume) -> Option<String> {
+pub(super) fn unbound_user(view: &View, copy: &LocalVolume) -> Option<String> {
     for task in copy.task_ids.iter().filter_map(|id| view.task(&id.as_str().into())) {
         let Some(service) = view.service(&task.service_id) else { continue };
         let is_bound = match copy.project_path {

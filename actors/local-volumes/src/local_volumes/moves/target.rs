@@ -18,6 +18,7 @@ use crate::{
     local_volumes::{
         VolumeCalls,
         logic::{
+            folder_users,
             generations::obstacle_to_move,
             group::VolumeGroup,
             moves::newer_copy_on,
@@ -55,6 +56,10 @@ impl VolumeCalls {
         group: &VolumeGroup,
         lease: &HoldLease,
     ) -> Result<Vec<MeasuredCopy>, Error> {
+        // The first task creates a folder, so that of a service which has never started is missing without any loss.
+        let requests = folder_users::creation_requests(&self.store.view(), &group.paths);
+        self.find_with_paths(&group.node, &[], &requests).await?;
+
         let mut copies = Vec::new();
         for volume in self.copies(&group.node, &group.volumes, &group.paths).await? {
             check_source(&self.store.view(), &volume, SendMode::Exact)?;

@@ -3,19 +3,24 @@
 use actors_placement::bindings::{Claim, claim, key, project_paths};
 use actors_state::store::Transaction;
 use protocol::{
+    objects::{Service, TaskState},
     project_path::volume_of,
     swarm::{
         BindVolumeRequest, CopyExpectation, CopyIdentity, CopyRecord, LocalVolume, MountPlace,
         ProjectData, ProjectRecord, RestoredFolders, SavedGroup, SavedVolume, VolumeRecord,
     },
-    wire::{Mount, mount::Type},
+    wire::{
+        Driver, Mount,
+        mount::{Type, VolumeOptions},
+    },
 };
 use rand::{SeedableRng, rngs::StdRng};
 use rollout::NAMESPACE_LABEL;
 
-use super::{NOW, cluster, running_task, update_db};
+use super::{NOW, add_service, cluster, running_task, update_db};
 use crate::local_volumes::logic::{
     backup::{catalog, restore::GroupRestore},
+    folder_users,
     group::{Reach, VolumeGroup},
     moves,
     relocation::{GroupMove, movable_paths},
@@ -289,4 +294,77 @@ fn copy_on_another_node_is_not_used_by_a_service_that_would_lose_another_path() 
 
     let refusal = adopted.unwrap_err().to_string();
     assert!(refusal.contains("db mounts /srv/media"), "{refusal}");
+}
+
+/// Returns a project on `a` whose service `tool` mounts a folder through a volume.
+fn with_folder_volume(folder: &str) -> Transaction {
+    let mut tx = project_on("a");
+    let options = [("o".into(), "bind".into()), ("device".into(), folder.into())].into();
+    let driver_config = Some(Driver { options, ..Default::default() });
+
+    add_service(&mut tx, "tool", &["folder"]);
+    let mut tool = Service::clone(tx.service_named("tool").unwrap());
+    let spec = std::sync::Arc::make_mut(&mut tool.spec);
+    spec.annotations.as_mut().unwrap().labels.insert(NAMESPACE_LABEL.into(), "shop".into());
+    spec.container_mut().unwrap().mounts[0].volume_options =
+        Some(VolumeOptions { driver_config, ..Default::default() });
+    let placement = spec.task.as_mut().unwrap().placement.get_or_insert_default();
+    placement.constraints.push("node.id==a".into());
+    tx.update(tool).unwrap();
+
+    let mut record = tx.project("shop").unwrap();
+    record.homes.insert("tool".into(), "a".into());
+    tx.put_project("shop", &record).unwrap();
+    tx
+}
+
+#[test]
+fn restore_holds_a_service_that_mounts_the_folder_through_a_volume() {
+    let tx = with_folder_volume("/shop/pg");
+    let restore = GroupRestore::new(&tx, saved(&tx)).unwrap();
+
+    assert!(restore.homes[0].pinned.iter().any(|pinned| pinned.service.name() == "tool"));
+}
+
+#[test]
+fn folder_does_not_move_away_from_a_volume_that_shows_it() {
+    for folder in ["/shop/pg", "/shop/pg/log", "/shop"] {
+        let mut tx = with_folder_volume(folder);
+
+        let request = BindVolumeRequest { name: name(), ..Default::default() };
+        let refusal = moves::create(&mut tx, "move", &request).unwrap_err().to_string();
+        assert!(refusal.contains("tool mounts /shop/pg"), "{refusal}");
+    }
+}
+
+#[test]
+fn restore_restarts_a_task_that_reads_the_folder() {
+    let mut tx = cluster();
+    let task = running_task(&tx, "a");
+    tx.create(task.clone()).unwrap();
+    let listed = LocalVolume { reading_task_ids: vec![task.id.to_string()], ..Default::default() };
+
+    folder_users::restart_readers(&mut tx, &[listed], NOW, &mut StdRng::seed_from_u64(1)).unwrap();
+
+    assert_eq!(tx.task(&task.id).unwrap().desired_state, TaskState::SHUTDOWN);
+}
+
+#[test]
+fn folder_is_not_restored_under_a_reader_outside_the_cluster() {
+    let listed = LocalVolume { outside_readers: vec!["report".into()], ..Default::default() };
+
+    let refusal = folder_users::check_restorable(&cluster(), &listed).unwrap_err().to_string();
+    assert!(refusal.contains("container report"), "{refusal}");
+}
+
+#[test]
+fn move_creates_a_missing_folder_only_if_its_node_would_know_of_a_start() {
+    let mut tx = project_on("a");
+    assert_eq!(folder_users::creation_requests(&tx, &group(&tx).paths), []);
+
+    let mut record = tx.project("shop").unwrap();
+    record.places.get_mut("./pg").unwrap().is_checked_by_node = true;
+    tx.put_project("shop", &record).unwrap();
+
+    assert!(folder_users::creation_requests(&tx, &group(&tx).paths)[0].is_created_if_unused);
 }

@@ -118,7 +118,8 @@ fn lost(view: &View, path: &ProjectPath, cause: &str) -> BackupOmission {
     let mut users = services_pinned_to(view, &path.node_id)
         .into_iter()
         .filter(|pinned| pinned.sees(&path.name()));
-    let is_dispensable = users.all(|pinned| pinned.service.spec.is_job());
+    let is_dispensable =
+        users.all(|pinned| pinned.service.spec.is_job() || pinned.service.spec.is_placeholder());
 
     BackupOmission { is_dispensable, ..omission(view, path, cause) }
 }

@@ -1,10 +1,6 @@
 //! Gives the pinned services of a moved group their new node, and turns the paths of their projects into volumes.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use actors_placement::bindings::{
     MAIN, key, of_volume, pinned::pinned_service, project_paths, record,
@@ -14,18 +10,16 @@ use project_plan::facts::{follow_move, record_move};
 use prost_types::Timestamp;
 use protocol::{
     id::Id,
-    objects::{Node, Service},
+    objects::Node,
     project_path::INNER_FOLDERS_SINCE,
-    swarm::{LocalVolume, MountPlace, ProjectPath, Relocation, Stack, VolumeBinding, VolumeRecord},
-    wire::Mount,
+    swarm::{LocalVolume, ProjectPath, Relocation, Stack, VolumeBinding, VolumeRecord},
 };
 use rand::RngCore;
-use rollout::NAMESPACE_LABEL;
 
 use super::services::rewrite;
 use crate::{
     control::Error,
-    local_volumes::logic::{group::VolumeGroup, originals, refused},
+    local_volumes::logic::{folder_users, group::VolumeGroup, originals, refused},
     stacks::logic::revisions,
 };
 
@@ -80,15 +74,7 @@ pub(crate) fn check_movable(view: &View, group: &VolumeGroup) -> Result<(), Erro
     check_services_can_leave(view, group)?;
 
     for path in group.paths.iter().filter(|path| path.is_written) {
-        if let Some(outsider) = outsider_of(view, path) {
-            return Err(refused(format!(
-                "{} of another project mounts {}, and would keep its old files: remove that mount, move \
-                 the data, and mount the volume {} instead",
-                outsider.name(),
-                path.path,
-                path.name()
-            )));
-        }
+        folder_users::check_all_follow(view, path)?;
     }
 
     for project in projects(group) {
@@ -105,31 +91,6 @@ pub(super) fn check_no_rollout(view: &View, project: &str) -> Result<(), Error> 
         )));
     }
     Ok(())
-}
-
-/// Returns a service of another project that sees a path on its node. A mount of more than the project folder does not count,
-/// because monitoring tools mount whole disks.
-fn outsider_of<'v>(view: &'v View, path: &ProjectPath) -> Option<&'v Arc<Service>> {
-    let place = MountPlace { path: path.path.clone(), ..Default::default() };
-    let project_folder = place.project_folder(&path.key).unwrap_or_else(|| path.path.clone());
-    let sees_path = |mount: &Mount| {
-        let is_around = Path::new(&path.path).starts_with(&mount.source)
-            && Path::new(&mount.source).starts_with(&project_folder);
-        is_around || path.provides(&mount.source)
-    };
-    let is_on_node = |service: &Service| {
-        service.spec.required_node() == Some(&path.node_id)
-            || view.tasks_of_service(&service.id).any(|task| task.node_id.as_str() == path.node_id)
-    };
-
-    let is_of_other_project = |service: &Service| {
-        service.runs().is_none() && service.spec.label(NAMESPACE_LABEL) != Some(&path.project)
-    };
-    view.services().find(|service| {
-        is_of_other_project(service)
-            && service.spec.bind_mounts().any(sees_path)
-            && is_on_node(service)
-    })
 }
 
 fn projects(group: &VolumeGroup) -> BTreeSet<&String> {
