@@ -45,13 +45,14 @@ impl MountPlanner<'_> {
 
             // The engine cannot create a mount point in a read-only folder, so each mount point must exist already.
             let service = spec.name().to_owned();
+            let may_run_locally = self.may_run_locally(spec, &nested);
             let Some(container) = spec.container_mut() else { return };
             if self.kind_of(&outer) == Some(Kind::Absent) {
                 // `outer` does not exist here, so a folder with only the mount points is uploaded in its place.
                 container.mounts.retain(|mount| *mount != outer);
                 self.send_missing_folder(outer, &nested, &service);
-            } else if self.cluster.local_node.is_some() {
-                // The project folder is on a node, so `outer` may be mounted directly. Skip the inner folders that it lacks.
+            } else if may_run_locally {
+                // `outer` may be mounted directly, so skip the inner folders that it lacks. A sent copy gets them added.
                 nested.retain(|inner| self.kind_of(inner) == Some(Kind::Folder));
             }
             container.mounts.extend(nested);
@@ -92,6 +93,20 @@ impl MountPlanner<'_> {
 
     /// Whether a service has a single task, and one node has both its own data and that of these mounts.
     pub(super) fn can_run_beside(&self, spec: &ServiceSpec, nested: &[Mount]) -> bool {
+        let nodes = self.nodes_with_data(spec, nested);
+
+        let is_single = !is_global(spec) && spec.replicas_max() <= Some(1);
+        is_single && nodes.len() <= 1 && nodes.iter().all(|node| self.is_allowed_on(spec, node))
+    }
+
+    /// Whether the project folder is on a node, and no data draws a service with these mounts to another one.
+    fn may_run_locally(&self, spec: &ServiceSpec, nested: &[Mount]) -> bool {
+        let Some(local) = self.cluster.local_node else { return false };
+        self.nodes_with_data(spec, nested).iter().all(|node| *node == local)
+    }
+
+    /// Returns the nodes with the data of a service, and with that of these mounts.
+    fn nodes_with_data(&self, spec: &ServiceSpec, nested: &[Mount]) -> BTreeSet<&str> {
         let own_node = self.plan.record.homes.get(spec.name()).map(String::as_str);
         let mut nodes = BTreeSet::from_iter(own_node.into_iter().chain(self.node_of_volumes(spec)));
 
@@ -108,9 +123,7 @@ impl MountPlanner<'_> {
             nodes.extend(self.recorded_place(inner).map(|place| place.node_id.as_str()));
         }
         nodes.remove("");
-
-        let is_single = !is_global(spec) && spec.replicas_max() <= Some(1);
-        is_single && nodes.len() <= 1 && nodes.iter().all(|node| self.is_allowed_on(spec, node))
+        nodes
     }
 
     /// Returns a read-only mount for each outermost written folder inside the source of a mount.

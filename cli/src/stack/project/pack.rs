@@ -14,7 +14,7 @@ use prost::Message;
 use protocol::{
     cluster_image::{self, FILL_FOLDER},
     container_option::{UNPACKED_BYTES_MAX, UNPACKED_ENTRY_BYTES},
-    project_path::FILE_NAME,
+    project_path::{FILE_NAME, is_set_aside},
     sent_folder::ENTRIES_MAX,
     swarm::{FolderListing, ListedEntry},
     wire::{FileTarget, Platform},
@@ -282,7 +282,7 @@ struct WalkedEntry {
 }
 
 /// Visits a file or folder and all that is in it, each folder before its content, in the order of the names.
-/// It skips `mount_points`.
+/// It skips `mount_points`, and the outdated files that moves and restores have put beside them.
 fn walk(
     top: &Path,
     mount_points: &[PathBuf],
@@ -290,7 +290,8 @@ fn walk(
 ) -> io::Result<()> {
     let mut open = vec![(top.canonicalize()?, PathBuf::from(FILL_FOLDER))];
     while let Some((path, name)) = open.pop() {
-        if mount_points.iter().any(|point| name == Path::new(FILL_FOLDER).join(point)) {
+        let mut covered = mount_points.iter().map(|point| Path::new(FILL_FOLDER).join(point));
+        if covered.any(|point| name == point || is_set_aside(&name, &point)) {
             continue;
         }
 
@@ -353,5 +354,18 @@ mod tests {
         fs::write(folder.path().join(".DS_Store"), "icons").unwrap();
 
         assert_eq!(secret(folder.path(), &[]).unwrap().data, before);
+    }
+
+    #[test]
+    fn original_of_moved_data_is_not_sent_beside_its_mount_point() {
+        let folder = tempfile::tempdir().unwrap();
+        let pack = || secret(folder.path(), &["data".into()]).unwrap().data;
+        let before = pack();
+
+        fs::write(folder.path().join("data.moved-rqt64kor"), "old").unwrap();
+        assert_eq!(pack(), before);
+
+        fs::write(folder.path().join("schema.before-upgrades"), "kept").unwrap();
+        assert_ne!(pack(), before);
     }
 }
