@@ -22,7 +22,7 @@ use protocol::{
     finding::{Finding, FindingCode},
     id::Id,
     stop,
-    swarm::{CompareFolderRequest, LocalVolume, Stack, VolumeRenewal},
+    swarm::{CompareFolderRequest, LocalVolume, Stack},
     wire::node_status::State,
 };
 use tokio::time::{Instant, sleep};
@@ -183,7 +183,7 @@ impl LeaderAccess {
         }
         for renewal in &due.chores.renewals {
             if let Some(copy) = renewal.volumes.first() {
-                return self.renew(due, renewal, copy).await;
+                return self.renew(due, &renewal.service, copy).await;
             }
         }
 
@@ -196,24 +196,16 @@ impl LeaderAccess {
         Ok(ChoreOutcome::AllDone)
     }
 
-    /// Empties a volume of a renewal. If its service is stopped for that, waits for the tasks first.
+    /// Empties a volume of the service `name`, once all the services that are stopped for it have ended.
     async fn renew(
         &self,
         due: &DueChores,
-        renewal: &VolumeRenewal,
+        name: &str,
         copy: &LocalVolume,
     ) -> Result<ChoreOutcome, Error> {
-        let name = renewal.service.as_str();
-        if !renewal.keeps_running
-            && let Some(service) = self.store.view().service_named(name)
-        {
-            let deadline = service.task_spec().map(stop::deadline).unwrap_or_default();
-            let has_stopped = |view: &View| {
-                view.tasks_of_service(&service.id).all(|task| !is_live(task) || is_lost(view, task))
-            };
-
-            if !self.wait_until(deadline.saturating_add(REPORT_TIMEOUT), has_stopped).await {
-                return Err(Error::FailedPrecondition(format!("service {name} has not stopped")));
+        for renewal in &due.chores.renewals {
+            if !renewal.keeps_running && renewal.volumes.contains(copy) {
+                self.wait_for_stop(&renewal.service).await?;
             }
         }
 
@@ -223,6 +215,20 @@ impl LeaderAccess {
         let message = self.volume_calls(due).empty(copy.clone()).await?;
         let finding = FindingCode::VolumeRenewed.about(name, message);
         Ok(ChoreOutcome::Emptied(copy.clone().into(), finding))
+    }
+
+    /// Fails if the tasks of a stopped service do not end in time.
+    async fn wait_for_stop(&self, name: &str) -> Result<(), Error> {
+        let Some(service) = self.store.view().service_named(name).cloned() else { return Ok(()) };
+        let deadline = service.task_spec().map(stop::deadline).unwrap_or_default();
+        let has_stopped = |view: &View| {
+            view.tasks_of_service(&service.id).all(|task| !is_live(task) || is_lost(view, task))
+        };
+
+        if !self.wait_until(deadline.saturating_add(REPORT_TIMEOUT), has_stopped).await {
+            return Err(Error::FailedPrecondition(format!("service {name} has not stopped")));
+        }
+        Ok(())
     }
 
     /// Returns whether a condition has come true within a time.
