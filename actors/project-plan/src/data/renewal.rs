@@ -84,7 +84,7 @@ pub(crate) fn hidden_paths(
         };
 
         spec.volumes_in_slots(mount).iter().any(|volume| {
-            exists(volume, cluster)
+            exists(volume, &cluster.record, cluster)
                 && renewed.iter().all(|copy| copy.name != *volume)
                 && cluster.record.first_image(mount, volume) != Some(&container.image)
         })
@@ -98,13 +98,16 @@ pub(crate) fn hidden_paths(
 /// Whether a service has volumes of its image, or gets them back when it is created.
 fn has_image_volumes(service: &str, cluster: &DataSnapshot) -> bool {
     cluster.image_volumes.contains_key(service)
-        || cluster.record.image_uses(service).any(|one| exists(&one.location, cluster))
+        || cluster
+            .record
+            .image_uses(service)
+            .any(|one| exists(&one.location, &cluster.record, cluster))
         || cluster.record.unbound_uses_of(service).next().is_some()
 }
 
-fn exists(volume: &str, cluster: &DataSnapshot) -> bool {
+fn exists(volume: &str, record: &ProjectData, cluster: &DataSnapshot) -> bool {
     cluster.bound_volumes.contains_key(volume)
-        || cluster.record.per_node_uses.iter().any(|one| one.location == volume)
+        || record.per_node_uses.iter().any(|one| one.location == volume)
 }
 
 /// Returns the copies of a volume that only the nodes know, as those of a global service.
@@ -143,6 +146,9 @@ pub fn record_first_images(
         facts.found.iter().flat_map(|found| &found.volumes).any(|copy| copy.name == volume)
     };
 
+    // The loop overwrites the entry of a renewed first slot, which stands for the other slots.
+    let before = record.clone();
+
     for spec in wanted.iter().filter(|spec| !spec.is_placeholder()) {
         let Some(container) = spec.container() else { continue };
 
@@ -153,15 +159,14 @@ pub fn record_first_images(
             volumes.extend(copies.map(|copy| copy.name.clone()));
 
             for volume in volumes {
-                let is_new = !exists(&volume, cluster) && !is_found(&volume);
+                let is_new = !exists(&volume, &before, cluster) && !is_found(&volume);
 
                 if is_new || is_renewed(&volume) {
                     record.first_images.insert(volume, container.image.clone());
                 } else {
                     let guess =
                         if is_found(&volume) { UNKNOWN_IMAGE } else { container.image.as_str() };
-                    let presumed =
-                        cluster.record.first_image(mount, &volume).map_or(guess, String::as_str);
+                    let presumed = before.first_image(mount, &volume).map_or(guess, String::as_str);
                     record.first_images.entry(volume).or_insert_with(|| presumed.to_owned());
                 }
             }
@@ -452,6 +457,17 @@ mod tests {
 
         let removed = DataSnapshot { record, ..cluster() };
         assert!(is_renewed("app:2", PATH, &Running::new(), &removed));
+    }
+
+    #[test]
+    fn first_record_takes_the_deployed_image_for_all_slots() {
+        let (mut cluster, second) = cluster_with_second_slot();
+        let mut record = std::mem::take(&mut cluster.record);
+
+        let wanted = scaled("app:2", 2);
+        record_first_images(&mut record, &[&wanted], &[], &DataFacts::default(), &cluster);
+
+        assert_eq!(record.first_images[&second], "app:1");
     }
 
     #[test]
