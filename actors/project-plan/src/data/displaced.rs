@@ -30,6 +30,13 @@ enum Obstacle {
     SharedVolume(String),
 }
 
+impl Obstacle {
+    /// Whether the user asks for replicas on other nodes. That needs no flag, just as a drain needs none.
+    fn asks_to_spread(&self) -> bool {
+        *self == Self::Crowded
+    }
+}
+
 impl fmt::Display for Obstacle {
     fn fmt(&self, output: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -47,7 +54,7 @@ struct Deployment<'d> {
     cluster: &'d DataSnapshot,
 }
 
-/// Names the first such replica of each `wanted` service.
+/// Names one such replica of each `wanted` service.
 pub(super) fn find(
     wanted: &[&ServiceSpec],
     facts: &DataFacts,
@@ -72,29 +79,34 @@ impl Deployment<'_> {
         let path = self.unbound_path(spec)?;
         let replicas = self.replicas(spec);
 
+        let mut displaced = Vec::new();
         for replica in &replicas {
-            let mut obstacles = self.obstacles(spec, replica, &replicas);
-            if let Some(deployed) = deployed {
-                let accepted = self.obstacles(deployed, replica, &replicas);
-                obstacles.retain(|obstacle| !accepted.contains(obstacle));
+            let accepted =
+                deployed.map(|old| self.obstacles(old, replica, &replicas)).unwrap_or_default();
+
+            for obstacle in self.obstacles(spec, replica, &replicas) {
+                if !accepted.contains(&obstacle) {
+                    displaced.push((replica, obstacle));
+                }
             }
-            let Some(obstacle) = obstacles.first() else { continue };
-
-            let statement = format!(
-                "replica {} would leave {} because of {obstacle}, and its data in {path} stays \
-                 behind there, in a volume of its image",
-                replica.slot,
-                name_of(replica.node)
-            );
-            let remedy = "to keep that data, undo this change, or first deploy `sticky: require` \
-                          under x-swarm, so that `swarmctl volume move` can move the volumes";
-
-            let finding =
-                FindingCode::DataLeftBehind.of_service(spec.name(), statement).with_remedy(remedy);
-            let is_asked_for = self.facts.leaving_services.contains(&finding.subject);
-            return Some(if is_asked_for { finding } else { finding.as_harm() });
         }
-        None
+        let (replica, obstacle) =
+            displaced.into_iter().min_by_key(|(_, obstacle)| obstacle.asks_to_spread())?;
+
+        let statement = format!(
+            "replica {} would leave {} because of {obstacle}, and its data in {path} stays behind \
+             there, in a volume of its image",
+            replica.slot,
+            name_of(replica.node)
+        );
+        let remedy = "to keep that data, undo this change, or first deploy `sticky: require` \
+                      under x-swarm, so that `swarmctl volume move` can move the volumes";
+        let finding =
+            FindingCode::DataLeftBehind.of_service(spec.name(), statement).with_remedy(remedy);
+
+        let is_asked_for =
+            obstacle.asks_to_spread() || self.facts.leaving_services.contains(&finding.subject);
+        Some(if is_asked_for { finding } else { finding.as_harm() })
     }
 
     /// Returns a path at which the replicas of a spec go on using volumes of their image, without being bound to them.
@@ -325,7 +337,20 @@ mod tests {
         let mut wanted = database(&[]);
         wanted.task.get_or_insert_default().placement.get_or_insert_default().max_replicas = 1;
 
-        assert!(is_refused(&[&wanted], &cluster("n1", "n1")));
-        assert!(!is_refused(&[&wanted], &cluster("n1", "n2")));
+        let findings = |cluster: &DataSnapshot| {
+            find(&[&wanted], &DataFacts::default(), &Running::new(), cluster)
+        };
+
+        assert_eq!(findings(&cluster("n1", "n1")).len(), 1);
+        assert!(findings(&cluster("n1", "n2")).is_empty());
+    }
+
+    #[test]
+    fn spreading_needs_no_flag_unless_a_constraint_displaces_a_replica_too() {
+        for (mut wanted, needs_flag) in [(database(&[]), false), (database_on_n1(), true)] {
+            wanted.task.get_or_insert_default().placement.get_or_insert_default().max_replicas = 1;
+
+            assert_eq!(is_refused(&[&wanted], &cluster("n2", "n2")), needs_flag);
+        }
     }
 }
