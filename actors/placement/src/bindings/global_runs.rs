@@ -29,6 +29,7 @@ pub(super) fn limit_to_copies(view: &View, task: &Task, claim: Claim) -> Claim {
             Claim::Prefer([copies, preferred].concat())
         }
         Claim::Prefer(preferred) if !copies.is_empty() => {
+            // The nodes that the other volumes prefer come first.
             copies.sort_by_key(|copy| preferred.iter().all(|other| other.node_id != copy.node_id));
             Claim::RequireAny(copies)
         }

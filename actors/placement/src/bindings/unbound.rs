@@ -40,7 +40,7 @@ pub(crate) fn slot_node(view: &View, task: &Task) -> Option<NodeId> {
     Some(present_node(view, &volumes.first()?.name, last_node_id).as_str().into())
 }
 
-/// Whether a task waits for room on a node, because its slot has such volumes there. An autoscaled service does not: it
+/// Whether a task waits for room on the node with the volumes of its image. An autoscaled service does not: it
 /// would stop growing at a slot that it has had long ago.
 pub(crate) fn awaits_room_on(view: &View, task: &Task, node: &NodeId) -> bool {
     let service = view.service(&task.service_id);

@@ -84,8 +84,7 @@ fn bound_nodes(view: &View, request: &PrepareRequest) -> BTreeMap<String, BTreeS
 
 /// Returns where the slots of the deployed and the removed services of a project have the volumes of their images.
 fn slot_nodes(view: &View, project: &DeployedProject) -> BTreeMap<String, BTreeMap<u64, String>> {
-    let record = view.project_data(&project.name).unwrap_or_default();
-    let mut by_service = unbound::slot_nodes_of_removed(view, &record);
+    let mut by_service = unbound::slot_nodes_of_removed(view, &project.record);
 
     for service in project.services.iter().filter_map(|one| view.service(&one.id.as_str().into())) {
         by_service.insert(service.name().to_owned(), unbound::slot_nodes(view, service));
