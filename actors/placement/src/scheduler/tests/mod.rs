@@ -8,6 +8,7 @@ mod filters;
 mod following;
 mod generic;
 mod large_stores;
+mod local_data;
 mod placement;
 mod preassigned;
 mod rebalance;
