@@ -63,6 +63,7 @@ pub(super) struct DeployOptions {
     #[arg(skip)]
     pub(super) is_for_run: bool,
     /// Whether the services are only checked for a run that has a command of its own.
+    #[arg(skip)]
     pub(super) has_run_command: bool,
     /// Whether only the files of a project are sent, for `restart`.
     #[arg(skip)]
