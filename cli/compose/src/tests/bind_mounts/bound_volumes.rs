@@ -62,3 +62,21 @@ fn only_copy_of_a_volume_that_no_task_has_used_counts_as_bound() {
     assert_eq!(constraints(&mut cluster, service), with_bound_volume);
     assert_ne!(constraints(&mut Cluster::default(), service), with_bound_volume);
 }
+
+#[test]
+fn reader_of_the_project_folder_gets_moved_data_whose_original_is_renamed() {
+    let folder = checkout("");
+    let file =
+        "services: {a: {image: a, volumes: ['.:/p:ro']}, b: {image: b, volumes: ['./data:/d']}}";
+    fs::write(folder.path().join("compose.yml"), file).unwrap();
+
+    let volume = protocol::project_path::volume_of("p", "./data");
+    let mut cluster = Cluster { is_removed: true, ..Cluster::default() };
+    cluster.record.places.insert("./data".into(), MountPlace::default());
+    cluster.bound_nodes.insert(volume.clone(), ["n2".to_owned()].into());
+
+    let stack = cluster.plan(folder.path(), N1).unwrap().stack;
+
+    let mounts = &stack.service("p_a").unwrap().spec.container().unwrap().mounts;
+    assert!(mounts.iter().any(|mount| mount.source == volume && mount.target == "/p/data"));
+}

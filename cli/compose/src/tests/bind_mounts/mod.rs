@@ -469,24 +469,6 @@ fn inner_folder_shares_the_volume_of_the_outer_one_on_recent_engines() {
 }
 
 #[test]
-fn reader_of_the_project_folder_gets_moved_data_whose_original_is_renamed() {
-    let folder = checkout("");
-    let file =
-        "services: {a: {image: a, volumes: ['.:/p:ro']}, b: {image: b, volumes: ['./data:/d']}}";
-    fs::write(folder.path().join("compose.yml"), file).unwrap();
-
-    let volume = protocol::project_path::volume_of("p", "./data");
-    let mut cluster = Cluster { is_removed: true, ..Cluster::default() };
-    cluster.record.places.insert("./data".into(), MountPlace::default());
-    cluster.bound_nodes.insert(volume.clone(), ["n2".to_owned()].into());
-
-    let stack = cluster.plan(folder.path(), N1).unwrap().stack;
-
-    let mounts = &stack.service("p_a").unwrap().spec.container().unwrap().mounts;
-    assert!(mounts.iter().any(|mount| mount.source == volume && mount.target == "/p/data"));
-}
-
-#[test]
 fn inner_folder_keeps_its_volume_after_an_upgrade_of_the_engines() {
     let folder = checkout("volumes: [.:/app, ./dir:/data]");
     let mut cluster = Cluster::default();
