@@ -201,6 +201,7 @@ fn describe_copy(key: &str, place: &MountPlace, used_folder: &str) -> String {
     )
 }
 
+/// Whether a folder may have compose files, which can have any name.
 fn has_yaml_file(folder: &Path) -> bool {
     let mut entries = fs::read_dir(folder).into_iter().flatten().flatten();
 
