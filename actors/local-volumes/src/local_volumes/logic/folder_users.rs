@@ -1,11 +1,12 @@
-//! What a move or a restore does about the users of a folder that are not in its group, and about a folder that
-//! has never had one.
+//! What a move or a restore does about the users of a folder that it does not stop, and about a folder that no task
+//! has used yet.
 //!
 //! A running container keeps the folder of its start, whatever is at that path later. The node lists these containers.
 
 use std::path::Path;
 
 use actors_loops::orchestrator::{replacement::replace, task::is_wanted};
+use actors_placement::bindings::pinned::services_pinned_to;
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
@@ -107,13 +108,30 @@ pub(crate) fn restart_readers(
     Ok(notes)
 }
 
-/// Asks for those of the written paths that their node may create, because it knows whether any task has started on them.
-pub(crate) fn creation_requests(view: &View, paths: &[ProjectPath]) -> Vec<ProjectPath> {
-    let is_checked_by_node = |path: &&ProjectPath| {
-        let record = view.project(&path.project).unwrap_or_default();
-        record.places.get(&path.key).is_some_and(|place| place.is_checked_by_node)
-    };
+/// Whether a server sees a path. Jobs and runs may never have started, so their folder can be missing without a loss.
+pub(crate) fn has_server(view: &View, path: &ProjectPath) -> bool {
+    let name = path.name();
 
-    let known = paths.iter().filter(|path| path.is_written).filter(is_checked_by_node);
-    known.map(|path| ProjectPath { is_created_if_unused: true, ..path.clone() }).collect()
+    services_pinned_to(view, &path.node_id).iter().any(|pinned| {
+        let spec = &pinned.service.spec;
+        pinned.sees(&name) && !spec.is_job() && !spec.is_placeholder()
+    })
+}
+
+/// Returns a request for each written path that its node may create, unless it has recorded a start there.
+///
+/// The folder of a server is never created. A node with a new state directory has no record of the starts, and the
+/// server would take an empty folder for its data.
+pub(crate) fn creation_requests(view: &View, paths: &[ProjectPath]) -> Vec<ProjectPath> {
+    let mut requests = Vec::new();
+
+    for path in paths.iter().filter(|path| path.is_written) {
+        let record = view.project(&path.project).unwrap_or_default();
+        let is_checked = record.places.get(&path.key).is_some_and(|place| place.is_checked_by_node);
+
+        if is_checked && !has_server(view, path) {
+            requests.push(ProjectPath { is_created_if_unused: true, ..path.clone() });
+        }
+    }
+    requests
 }

@@ -56,7 +56,7 @@ impl VolumeCalls {
         group: &VolumeGroup,
         lease: &HoldLease,
     ) -> Result<Vec<MeasuredCopy>, Error> {
-        // The first task creates a folder, so that of a service which has never started is missing without any loss.
+        // The first task creates a folder, so that of a job which has never run is missing without any loss.
         let requests = folder_users::creation_requests(&self.store.view(), &group.paths);
         self.find_with_paths(&group.node, &[], &requests).await?;
 

@@ -12,6 +12,7 @@ use protocol::{
     wire::{
         Driver, Mount,
         mount::{Type, VolumeOptions},
+        service_spec::Mode,
     },
 };
 use rand::{SeedableRng, rngs::StdRng};
@@ -357,14 +358,29 @@ fn folder_is_not_restored_under_a_reader_outside_the_cluster() {
     assert!(refusal.contains("container report"), "{refusal}");
 }
 
-#[test]
-fn move_creates_a_missing_folder_only_if_its_node_would_know_of_a_start() {
-    let mut tx = project_on("a");
-    assert_eq!(folder_users::creation_requests(&tx, &group(&tx).paths), []);
-
+/// Notes that the node has recorded each start on `./pg`.
+fn mark_as_checked(tx: &mut Transaction) {
     let mut record = tx.project("shop").unwrap();
     record.places.get_mut("./pg").unwrap().is_checked_by_node = true;
     tx.put_project("shop", &record).unwrap();
+}
 
-    assert!(folder_users::creation_requests(&tx, &group(&tx).paths)[0].is_created_if_unused);
+#[test]
+fn move_creates_a_missing_folder_only_if_its_node_would_know_of_a_start() {
+    let mut tx = project_on("a");
+    update_db(&mut tx, |spec| spec.mode = Some(Mode::ReplicatedJob(Default::default())));
+    let paths = project_paths::all(&tx);
+    assert_eq!(folder_users::creation_requests(&tx, &paths), []);
+
+    mark_as_checked(&mut tx);
+
+    assert!(folder_users::creation_requests(&tx, &paths)[0].is_created_if_unused);
+}
+
+#[test]
+fn move_does_not_create_the_missing_folder_of_a_server() {
+    let mut tx = project_on("a");
+    mark_as_checked(&mut tx);
+
+    assert_eq!(folder_users::creation_requests(&tx, &group(&tx).paths), []);
 }

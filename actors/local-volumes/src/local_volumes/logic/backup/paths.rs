@@ -1,8 +1,6 @@
 //! The written paths of projects in a backup. They are saved like volumes, and restored at their present path.
 
-use actors_placement::bindings::{
-    pinned::services_pinned_to, project_paths, remedies::node_argument,
-};
+use actors_placement::bindings::{project_paths, remedies::node_argument};
 use actors_state::store::{Error, Transaction, View};
 use protocol::{
     remedy,
@@ -12,7 +10,9 @@ use protocol::{
     writers::{is_named_like_configuration, is_named_like_state},
 };
 
-use crate::control::logic::docker_managers::docker_manager;
+use crate::{
+    control::logic::docker_managers::docker_manager, local_volumes::logic::folder_users::has_server,
+};
 
 /// Whether a backup can get the paths on a node. A Docker manager would not hold their tasks.
 pub(crate) fn are_savable(view: &View, node: &str) -> bool {
@@ -115,11 +115,7 @@ fn cause_of_replacement(view: &View, copy: &LocalVolume) -> String {
 }
 
 fn lost(view: &View, path: &ProjectPath, cause: &str) -> BackupOmission {
-    let mut users = services_pinned_to(view, &path.node_id)
-        .into_iter()
-        .filter(|pinned| pinned.sees(&path.name()));
-    let is_dispensable =
-        users.all(|pinned| pinned.service.spec.is_job() || pinned.service.spec.is_placeholder());
+    let is_dispensable = !has_server(view, path);
 
     BackupOmission { is_dispensable, ..omission(view, path, cause) }
 }
