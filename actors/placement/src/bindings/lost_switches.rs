@@ -15,7 +15,10 @@ use protocol::{
     wire::node_status::State,
 };
 
-use super::{copies, of_volume, project_paths, remedies::node_argument};
+use super::{
+    copies, of_volume, project_paths,
+    remedies::{node_argument, repair_listing},
+};
 use crate::recorded_service::RecordedService;
 
 /// Returns the volume or the folder that a service has at the path of a note, if that is not the noted place.
@@ -51,9 +54,10 @@ fn other_image_volume(service: &Service, note: &UsedPlace) -> Option<String> {
 
 /// Whether the survey of a project has yet to begin, or to hear from a node that can answer.
 pub fn is_report_due(view: &View, survey: &RestoredFolders) -> bool {
-    let is_unasked = survey.silent_node_ids.is_empty();
+    let has_not_begun = survey.silent_node_ids.is_empty();
+    let awaits_ready_node = survey.silent_node_ids.iter().any(|id| is_ready(view, id));
 
-    survey.is_waiting && (is_unasked || survey.silent_node_ids.iter().any(|id| is_ready(view, id)))
+    survey.is_waiting && (has_not_begun || awaits_ready_node)
 }
 
 /// Says why a task must wait; `None` if nothing suggests that its service has newer data elsewhere.
@@ -70,17 +74,18 @@ pub fn describe_wait(view: &View, task: &Task) -> Option<Sentence> {
     }
 
     let mut lost = data.lost_places().filter(|place| place.service == name);
-    let why =
-        lost.find_map(|place| describe_switch(view, &project, &data, place)).or_else(|| {
-            let own_node = pinned_node.unwrap_or(task.node_id.as_str());
-            let mut uses = data.uses.iter().filter(|one| one.service == name);
-            uses.find_map(|one| describe_due_report(view, survey, one, own_node))
-        })?;
+    if let Some(why) = lost.find_map(|place| describe_switch(view, &project, &data, place)) {
+        return Some(Sentence::new(StatusReason::DataAwaited, why));
+    }
+
+    let own_node = pinned_node.unwrap_or(task.node_id.as_str());
+    let mut uses = data.uses.iter().filter(|one| one.service == name);
+    let why = uses.find_map(|one| describe_due_report(view, survey, one, own_node))?;
     Some(Sentence::new(StatusReason::DataAwaited, why))
 }
 
-/// Says that the place of a use may be outdated, while a node can still tell so. Nodes that are away hold only the tasks
-/// that require their volumes or folders, which have waits of their own.
+/// Says which report a task awaits before it may mount the place of `data_use`, with the remedies. Only ready nodes count:
+/// a task that requires the volume or the folder of an absent node has another wait.
 fn describe_due_report(
     view: &View,
     survey: &RestoredFolders,
@@ -89,22 +94,31 @@ fn describe_due_report(
 ) -> Option<String> {
     let DataUse { location, target, .. } = data_use;
 
-    // After the wait, a node that returns holds only the tasks that would start on it.
-    let has_returned_with_data = |node: &String| {
-        is_ready(view, node) && (node == own_node || copies::is_bound(view, location, node))
-    };
-    let is_due =
-        is_report_due(view, survey) || survey.silent_node_ids.iter().any(has_returned_with_data);
-    if !is_due || survey.chosen_volumes.contains(location) {
+    if survey.chosen_volumes.contains(location) {
         return None;
     }
 
-    let question = format!(
-        "{target} may have got other data than the restored managers know, so the nodes are asked"
+    // Once the survey has stopped waiting, a node that returns holds only the tasks that would start on it.
+    let holds_task = |node: &str| {
+        survey.is_waiting || node == own_node || copies::is_bound(view, location, node)
+    };
+    let mut silent_nodes = survey.silent_node_ids.iter().map(String::as_str);
+
+    let advice = match silent_nodes.find(|&node| is_ready(view, node) && holds_task(node)) {
+        Some(node) => {
+            let name = view.node_name(node);
+            format!("{name} has not answered: wait, or {}", repair_listing(view, node))
+        }
+        None if is_report_due(view, survey) => "wait".to_owned(),
+        None => return None,
+    };
+
+    let why = format!(
+        "{target} may have newer data than the restored managers know, so the nodes are asked; {advice}"
     );
     Some(match command_to_use_volume(view, location) {
-        Some(command) => format!("{question}; wait, or accept the volume with {command}"),
-        None => question,
+        Some(command) => format!("{why}, or accept the volume with {command}"),
+        None => why,
     })
 }
 
@@ -115,6 +129,7 @@ fn describe_switch(
     data: &ProjectData,
     newer: &UsedPlace,
 ) -> Option<String> {
+    // The removal of a node gives its data up.
     view.node(&newer.node_id.as_str().into())?;
     let outdated = other_location(view, data, newer)?;
 

@@ -15,7 +15,7 @@ pub(crate) fn record_notes(
     answers: &Answers,
     survey: &mut RestoredFolders,
 ) {
-    // Without the mark, a deployment has heard all nodes since.
+    // A deployment clears this time once it has asked all nodes itself. The record then lacks nothing.
     let Some(complete_until) = data.complete_until_unix_nanos else { return };
 
     let listed = Vec::from_iter(answers.values().flatten().cloned());
@@ -27,10 +27,11 @@ pub(crate) fn record_notes(
             continue;
         }
 
-        // A task of the restored managers starts on the recorded place, however outdated that is.
+        // A task of the restored managers starts on the recorded place, however outdated that is. Its note must not hide
+        // the earlier note about a lost switch.
         let is_other_place = other_location(view, data, &note).is_some();
-        let is_after_restore = survey.began_at_unix_nanos.is_some_and(|at| note.generation >= at);
-        if is_after_restore && !is_other_place {
+        let is_of_new_task = survey.began_at_unix_nanos.is_some_and(|at| note.generation >= at);
+        if is_of_new_task && !is_other_place {
             continue;
         }
 

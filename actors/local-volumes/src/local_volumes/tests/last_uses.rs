@@ -74,6 +74,17 @@ fn task_waits_for_the_first_reports_unless_its_volume_is_chosen() {
 }
 
 #[test]
+fn wait_names_the_ready_node_that_does_not_answer() {
+    let mut tx = restored();
+    let mut data = tx.project_data("shop").unwrap();
+    data.restored_folders.as_mut().unwrap().silent_node_ids = vec!["down".into(), "b".into()];
+    tx.put_project_data("shop", Some(&data)).unwrap();
+
+    assert!(waits_with(&tx, "b has not answered"));
+    assert!(waits_with(&tx, "swarmctl volume ls --node b"));
+}
+
+#[test]
 fn task_waits_after_a_lost_switch_until_the_old_volume_is_chosen() {
     let mut tx = restored();
     report(&mut tx, &[note(DATA, 20), note("new", 30)], &[DATA, "new"]);

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use actors_placement::{
     bindings::{
-        awaited_nodes, binding, copies, key, of_volume,
+        awaited_nodes, binding, copies, key, lost_switches, of_volume,
         pinned::pinned_service,
         project_paths, record,
         remedies::{node_argument, repair_listing},
@@ -399,13 +399,9 @@ pub(crate) fn describe_due_report(view: &View, volume: &str) -> Option<String> {
 }
 
 fn describe_due_report_of_folder(view: &View, path: &ProjectPath) -> Option<String> {
-    let progress =
-        restored_folders::progress(view, &path.project).filter(|progress| progress.is_waiting)?;
-    let mut silent =
-        progress.silent_node_ids.iter().filter_map(|id| view.node(&id.as_str().into()));
+    let survey = restored_folders::progress(view, &path.project)?;
+    let is_due = lost_switches::is_report_due(view, &survey);
 
-    let is_due = progress.silent_node_ids.is_empty()
-        || silent.any(|node| node.status.state() == State::Ready);
     is_due.then(|| "the nodes have not yet reported their copies: try again".to_owned())
 }
 
