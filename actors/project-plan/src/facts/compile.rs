@@ -11,7 +11,7 @@ use protocol::{
 use super::{
     lift::{lift_mounts, places_or_lifted},
     moves::{concerns, mounts_data_of, part_of_copy, past_moves, provider},
-    returns::follow_returns,
+    returns::{follow_returns, mounts_returned_path},
     volume_mount::VolumePlace,
 };
 use crate::moved_paths::follow_moves;
@@ -23,9 +23,7 @@ pub fn compile(spec: &mut ServiceSpec, project: &str, record: &ProjectRecord) {
 
     follow_project_folders(spec, record);
     if !has_followed_all_moves(spec, record) {
-        for moved in past_moves(record) {
-            follow_move(spec, moved, record);
-        }
+        follow_past_moves(spec, record);
     }
     follow_returns(spec, project, record);
     follow_places(spec, project, record);
@@ -44,6 +42,23 @@ fn follow_project_folders(spec: &mut ServiceSpec, record: &ProjectRecord) {
 /// A service can return to a node that it has left. Its present spec must not make the earlier moves again.
 fn has_followed_all_moves(spec: &ServiceSpec, record: &ProjectRecord) -> bool {
     is_at_home(spec, record) && !past_moves(record).iter().any(|moved| sees_original(moved, spec))
+}
+
+/// Lets a spec make the recorded moves. A path that has returned is no longer listed in the move that took it away, so that
+/// move changes the pin and leaves the mount. Such a mount still means the path on the first node of the spec.
+fn follow_past_moves(spec: &mut ServiceSpec, record: &ProjectRecord) {
+    let Some(first_node) = spec.pinned_node().map(str::to_owned) else { return };
+
+    for moved in past_moves(record) {
+        if moved.from_node_id == first_node && mounts_data_of(moved, spec) {
+            spec.move_pin(&first_node);
+        }
+        follow_move(spec, moved, record);
+    }
+
+    if mounts_returned_path(spec, &first_node, record) {
+        spec.move_pin(&first_node);
+    }
 }
 
 /// Whether a spec sees the original of data that has moved, directly or through a read-only folder around it.

@@ -78,6 +78,20 @@ pub fn follow_returns(spec: &mut ServiceSpec, project: &str, record: &ProjectRec
     }
 }
 
+/// Whether a spec directly mounts a path that has returned to a node, or a part of it.
+pub(super) fn mounts_returned_path(
+    spec: &ServiceSpec,
+    node_id: &str,
+    record: &ProjectRecord,
+) -> bool {
+    let keys = record.data.iter().flat_map(|data| &data.returned_keys);
+    let places = keys.filter_map(|key| record.places.get(key));
+
+    places.filter(|place| place.node_id == node_id).any(|place| {
+        spec.bind_mounts().any(|mount| Path::new(&mount.source).starts_with(&place.path))
+    })
+}
+
 /// Replaces the mounts of a volume where they stand. The node creates no missing source for them.
 fn mount_path(container: &mut ContainerSpec, volume: &str, path: &str) {
     for mount in container.mounts.iter_mut().filter(|mount| mount.source == volume) {
