@@ -9,6 +9,7 @@ mod compile;
 mod lift;
 mod moves;
 mod paths;
+mod restores;
 mod returns;
 #[cfg(test)]
 mod tests;
@@ -19,5 +20,6 @@ pub use self::{
     lift::{lift, lift_mounts, places_or_lifted},
     moves::record_move,
     paths::{paths_on_node, seen_paths},
+    restores::{follow_saved_path, record_restored_path, restoration},
     returns::{follow_returns, record_return},
 };

@@ -2,6 +2,7 @@
 
 use actors_placement::bindings::{project_paths, remedies::node_argument};
 use actors_state::store::{Error, Transaction, View};
+use project_plan::facts::{follow_saved_path, record_restored_path, restoration};
 use protocol::{
     remedy,
     swarm::{
@@ -133,20 +134,9 @@ fn omission(view: &View, path: &ProjectPath, cause: &str) -> BackupOmission {
 /// Gives the paths of a saved group their present places. One that has become a volume is restored as that volume.
 pub(super) fn follow_places(view: &View, saved: &mut SavedGroup) -> Result<(), String> {
     for copy in saved.volumes.iter_mut().filter_map(|volume| volume.copy.as_mut()) {
-        let Some(path) = &mut copy.project_path else { continue };
-        match place_of(view, path) {
-            Some(place) if !place.part_of.is_empty() => {
-                return Err(format!(
-                    "{} is now in the volume of {}: use a later backup",
-                    path.key, place.part_of
-                ));
-            }
-            Some(place) if place.is_volume() => copy.project_path = None,
-            Some(place) => {
-                path.node_id = place.node_id;
-                path.path = place.path;
-            }
-            None => {}
+        let record = copy.project_path.as_ref().and_then(|path| view.project(&path.project));
+        if let Some(record) = record {
+            follow_saved_path(copy, &record)?;
         }
     }
     Ok(())
@@ -169,11 +159,6 @@ pub(super) fn has_data_of(view: &View, listed: &LocalVolume, volume: &SavedVolum
     (has_survived || is_restored) && (saved.is_empty || !found.is_empty)
 }
 
-/// Identifies the folder or file that a restore has made from an archive.
-fn restoration(volume: &SavedVolume, found: &ProjectPath) -> String {
-    format!("{} {}", volume.archive_id, found.identity)
-}
-
 /// Records that the node `target` has made `found` from the archive of a volume.
 pub(crate) fn record_restore(
     tx: &mut Transaction,
@@ -182,23 +167,8 @@ pub(crate) fn record_restore(
     target: &str,
 ) -> Result<(), Error> {
     let mut record = tx.project(&found.project).unwrap_or_default();
+    record_restored_path(&mut record, volume, found, target);
 
-    // A place that the record has forgotten is known by its archive, so a repeated restore gives it the same ID.
-    let id = record.places.get(&found.key).map_or(&volume.archive_id, |place| &place.id);
-    let place = MountPlace {
-        id: id.clone(),
-        node_id: target.to_owned(),
-        path: found.path.clone(),
-        restoration: restoration(volume, found),
-        ..Default::default()
-    };
-    record.places.insert(found.key.clone(), place);
-
-    for place in record.places.values_mut().filter(|place| found.provides(&place.path)) {
-        target.clone_into(&mut place.node_id);
-        // The project folder may be a new one, which must not count as a loss of this data.
-        place.folder_identity.clear();
-    }
     for (name, home) in &mut record.homes {
         if *home == found.node_id && *home != target && tx.service_named(name).is_none() {
             home.clear();

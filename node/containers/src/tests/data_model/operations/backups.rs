@@ -7,6 +7,7 @@ use actors_placement::bindings::{
     unfinished_restores::{describe_wait, path_key, volume_key},
 };
 use actors_state::store::{Transaction, View};
+use project_plan::facts::{follow_saved_path, record_restored_path};
 use prost_types::Timestamp;
 use protocol::{
     objects::Service,
@@ -62,7 +63,11 @@ impl World {
             return Err(plan.refusals.join("; "));
         }
 
-        for group in &plan.groups {
+        for mut group in plan.groups {
+            for copy in group.volumes.iter_mut().filter_map(|volume| volume.copy.as_mut()) {
+                follow_saved_path(copy, &self.store.places)?;
+            }
+
             self.end_container(DATABASE);
             self.store.restore_marks = group.volumes.iter().map(|one| self.mark_key(one)).collect();
 
@@ -115,7 +120,10 @@ impl World {
 
     fn replace_place(&mut self, volume: &SavedVolume, archive: &Tokens) {
         match volume.project_path() {
-            Some(path) => self.disk.replace(Path::new(&path.path), archive),
+            Some(path) => {
+                self.disk.replace(Path::new(&path.path), archive);
+                record_restored_path(&mut self.store.places, volume, path, &path.node_id);
+            }
             None => self.volumes.entry(volume.name.clone()).or_default().files = archive.clone(),
         }
     }

@@ -9,6 +9,7 @@ mod deployments;
 mod files;
 mod moves;
 mod oracle;
+mod rare_sequences;
 mod runs;
 mod steps;
 mod world;

@@ -132,6 +132,13 @@ impl World {
         for service in self.store.services.values_mut() {
             follow_returns(&mut service.spec, PROJECT, &record);
         }
+
+        // As in the leader, a removed service gets its next home from the places of its mounts.
+        for (name, home) in &mut record.homes {
+            if *home == WORKER && !self.store.services.contains_key(name) {
+                home.clear();
+            }
+        }
         self.store.put_record(record);
         self.take_volumes_to(MANAGER);
     }
