@@ -130,7 +130,7 @@ fn expected_glibc() -> &'static str {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs debhelper: --features tests/engine")]
+#[ignore = "long, and needs debhelper: --include-ignored"]
 fn packages_have_the_programs_and_their_files() {
     let folder = tempfile::tempdir().expect("a folder");
     let script = r#""$0" "$1" . && sha256sum -c SHA256SUMS && dpkg-deb -c *.deb && dpkg-deb -I *.deb conffiles postinst \

@@ -29,7 +29,7 @@ services:
 ";
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn blank_servers_become_a_cluster_with_backups_and_are_upgraded() {
     let machines = Machines::start(Version::UnderTest);
 
