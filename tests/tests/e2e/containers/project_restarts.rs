@@ -94,10 +94,12 @@ fn version_without_restart_is_tried_once_until_it_has_stayed_up() {
     assert_eq!(run_count(), 2);
 
     machine.run("up");
-    machine.try_run("restart web").ok();
+    let restart = machine.try_run("restart web");
     eventually("two restarts", || match run_count() {
         6 => Ok(()),
-        count => Err(format!("{count} runs")),
+        count => {
+            Err(format!("{count} runs after {restart:?}:\n{}", machine.run("ps --all --no-trunc")))
+        }
     });
 }
 
