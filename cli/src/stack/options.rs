@@ -62,6 +62,9 @@ pub(super) struct DeployOptions {
     /// Whether the deployment prepares a run. It then leaves standard output alone.
     #[arg(skip)]
     pub(super) is_for_run: bool,
+    /// Whether the services only lend their specs to a run, which gets anonymous volumes of its own.
+    #[arg(skip)]
+    pub(super) is_run_itself: bool,
     /// Whether the services are only checked for a run that has a command of its own.
     #[arg(skip)]
     pub(super) has_run_command: bool,

@@ -143,11 +143,9 @@ impl<'p> AnonymousPaths<'p> {
         stack: &Stack,
         facts: &mut ProjectFacts,
     ) -> Result<(), Error> {
-        if self.options.is_for_run {
-            return Ok(());
-        }
+        let specs = stack.services.iter().map(|service| &service.spec);
 
-        for spec in stack.services.iter().map(|service| &service.spec) {
+        for spec in specs.filter(|spec| gets_replicas(spec, self.options)) {
             let name = spec.name();
             let deployed = self.running.get(name).and_then(|service| service.spec.as_ref());
             let paths =
@@ -201,9 +199,36 @@ impl<'p> AnonymousPaths<'p> {
     }
 }
 
+/// Whether a command deploys a spec for replicas, which mount the anonymous volumes of the service.
+fn gets_replicas(spec: &ServiceSpec, options: &DeployOptions) -> bool {
+    !options.is_run_itself && !spec.is_placeholder()
+}
+
 /// Returns a spec as it will run. No node is asked about the image of a stopped service.
 fn started(spec: &ServiceSpec) -> Box<ServiceSpec> {
     let mut started = Box::new(spec.clone());
     started.start();
     started
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::wire::{ReplicatedService, service_spec::Mode};
+
+    use super::*;
+
+    #[test]
+    fn run_searches_only_the_images_of_its_dependencies() {
+        let mode = Some(Mode::Replicated(ReplicatedService { replicas: 1 }));
+        let spec = ServiceSpec { mode, ..Default::default() };
+        let mut placeholder = spec.clone();
+        placeholder.make_placeholder();
+
+        let of_dependencies = DeployOptions { is_for_run: true, ..Default::default() };
+        let of_run = DeployOptions { is_for_run: true, is_run_itself: true, ..Default::default() };
+
+        assert!(gets_replicas(&spec, &of_dependencies));
+        assert!(!gets_replicas(&placeholder, &of_dependencies));
+        assert!(!gets_replicas(&spec, &of_run));
+    }
 }

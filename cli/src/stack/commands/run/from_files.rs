@@ -126,9 +126,10 @@ async fn deploy_prerequisites(
         Box::pin(rehearse(&mut project.client, run_stack.clone(), options)).await?;
     }
 
-    // The dependencies start with their own commands.
+    // The dependencies start as in `up`, with their own commands and volumes.
     let deployment = DeployOptions {
         prune: Some(flags.remove_orphans),
+        is_run_itself: false,
         has_run_command: false,
         ..deploy_options(flags, files)
     };
@@ -182,6 +183,7 @@ fn deploy_options(flags: &Preparation, files: &ProjectFiles) -> DeployOptions {
         pull: flags.pull.map(Into::into),
         is_named: files.has_project_name(),
         is_for_run: true,
+        is_run_itself: true,
         has_run_command: flags.has_command,
         acceptance: flags.acceptance.clone(),
         ..Default::default()
