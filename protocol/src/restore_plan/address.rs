@@ -88,9 +88,7 @@ fn succession<'u>(
     saved: &PlaceUses,
     present: &'u PlaceUses,
 ) -> Option<Succession<'u>> {
-    let is_at_path = |one: &&PlaceUse| {
-        one.service == saved_use.service && Path::new(&one.target) == Path::new(&saved_use.target)
-    };
+    let is_at_path = |one: &&PlaceUse| one.has_path_of(saved_use);
     let candidates = Vec::from_iter(present.uses.iter().filter(is_at_path));
 
     // A single replica can be in any slot.
@@ -128,6 +126,13 @@ fn address_by_name<'u>(
     // If the backup knows the present place too, this one was out of use already.
     let successor = present.uses.iter().find(is_successor).filter(|one| !backup.knows(&one.place));
     successor.map_or(PlaceAddress::Unused, PlaceAddress::Mounted)
+}
+
+impl PlaceUse {
+    /// Whether two uses are at the same path of one service, in whichever slots.
+    pub(super) fn has_path_of(&self, other: &Self) -> bool {
+        self.service == other.service && Path::new(&self.target) == Path::new(&other.target)
+    }
 }
 
 impl PlaceUses {

@@ -167,7 +167,7 @@ impl<'p> RestorePlanner<'p> {
                 Some(volume.clone())
             }
             PlaceAddress::Unmounted(ended) if self.is_wanted(volume) => {
-                plan.refusals.push(describe_unmounted(name, ended));
+                plan.refusals.push(describe_unmounted(name, ended, self.uses));
                 None
             }
             PlaceAddress::Unmounted(_) | PlaceAddress::Rearranged(_) => None,
@@ -248,8 +248,17 @@ fn describe_new_name(name: &str, present: &PlaceUse) -> String {
     format!("the data of {name} belongs in {place}, which {service} now mounts at {target}")
 }
 
-fn describe_unmounted(name: &str, ended: &PlaceUse) -> String {
-    let PlaceUse { service, target, .. } = ended;
+fn describe_unmounted(name: &str, ended: &PlaceUse, present: &PlaceUses) -> String {
+    let PlaceUse { service, slot, target, .. } = ended;
+
+    let has_mount_in_other_slot = present.uses.iter().any(|one| one.has_path_of(ended));
+    if has_mount_in_other_slot && *slot > 0 {
+        return format!(
+            "cannot restore {name}: no replica would mount it: scale {service} up, so that replica \
+             {slot} runs with its own volume at {target}, and try again"
+        );
+    }
+
     format!(
         "cannot restore {name}: no service would mount it: deploy {service} with a mount at \
          {target}, and try again"

@@ -88,6 +88,17 @@ fn place_that_no_service_would_mount_is_refused() {
 }
 
 #[test]
+fn volume_of_a_replica_that_was_scaled_away_asks_for_that_replica() {
+    let second = PlaceUse { slot: 2, ..written("db", "/data", "data-2") };
+    let groups = vec![group("a", &["data"]), group("a", &["data-2"])];
+    let backup = catalog(groups, vec![written("db", "/data", "data"), second]);
+
+    let plan = plan_all(&backup, &database_in("data"));
+
+    assert!(plan.refusals[0].contains("scale db up, so that replica 2 runs"), "{plan:?}");
+}
+
+#[test]
 fn place_that_was_out_of_use_at_the_backup_keeps_its_name() {
     let mut backup = database_in("data");
     backup.groups.push(group("a", &["left"]));
