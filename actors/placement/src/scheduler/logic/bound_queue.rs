@@ -11,16 +11,26 @@ use std::{
 };
 
 use actors_state::store::View;
-use protocol::{id::TaskId, objects::Task, reason::Sentence};
+use protocol::{id::TaskId, objects::Task, reason::Sentence, restore::is_after_restore};
 
-use crate::{bindings::image_volumes, group};
+use crate::{
+    bindings::{image_volumes, lost_switches},
+    group,
+};
 
 /// Whether a pending task belongs in the [`BoundQueue`], because its slot decides where or when it can run. A
 /// singleton waits for the slot's previous task, and a member of a group avoids the other members.
 /// The others return to the slot's data, which is in local
 /// volumes or in volumes that the image declares.
 pub(super) fn is_placed_alone(view: &View, task: &Task) -> bool {
-    is_always_placed_alone(task) || image_volumes::may_inherit(view, task)
+    is_always_placed_alone(task)
+        || image_volumes::may_inherit(view, task)
+        || awaits_newer_data(view, task)
+}
+
+/// Whether restored managers hold a task, whatever it mounts. The queue of a class would not ask for that.
+fn awaits_newer_data(view: &View, task: &Task) -> bool {
+    is_after_restore(view.index()) && lost_switches::describe_wait(view, task).is_some()
 }
 
 /// Whether the task itself shows that it belongs in the [`BoundQueue`], whatever other tasks report later.

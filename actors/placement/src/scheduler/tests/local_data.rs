@@ -3,7 +3,8 @@
 use protocol::{
     compose_project::keep_image_volumes,
     objects::Service,
-    swarm::{ReportedImage, ServiceImages, VolumeRecord},
+    restore::INDEX_GAP,
+    swarm::{DataUse, ProjectData, ReportedImage, RestoredFolders, ServiceImages, VolumeRecord},
     wire::service_spec::Mode,
 };
 
@@ -133,4 +134,26 @@ fn run_of_a_global_service_waits_instead_of_starting_without_a_copy() {
     let reason = decision_for_global_run(without_memory);
 
     assert!(reason.contains("volume data is on host-b, which is drained"), "{reason}");
+}
+
+#[test]
+fn task_without_a_volume_or_a_pin_waits_for_the_reports_after_a_restore() {
+    let mut spec = spec("db", Mode::Replicated(wire::ReplicatedService { replicas: 1 }));
+    let labels = &mut spec.annotations.get_or_insert_default().labels;
+    labels.insert(rollout::NAMESPACE_LABEL.into(), "shop".into());
+    let db = service(spec);
+    let task = first_task(&db);
+
+    let folder = DataUse { service: "db".into(), location: "/srv/db".into(), ..Default::default() };
+    let survey = RestoredFolders { is_waiting: true, ..Default::default() };
+    let data =
+        ProjectData { uses: vec![folder], restored_folders: Some(survey), ..Default::default() };
+
+    let objects: Vec<Object> = vec![engine("a", idle).into(), db.into(), task.into()];
+    let mut tx = Transaction::begin(&with(objects));
+    tx.put_project_data("shop", Some(&data)).unwrap();
+
+    let reason = text(&decide_all(&mut board(tx.seal(INDEX_GAP, NOW).view))[0]);
+
+    assert!(reason.contains("so the nodes are asked"), "{reason}");
 }
