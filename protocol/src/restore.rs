@@ -68,7 +68,9 @@ fn mark_end_of_knowledge(resource: &mut Resource) {
 
 fn mark_folders(data: &mut ProjectData) {
     let has_folders = data.uses.iter().any(|data_use| data_use.kind() == Kind::NodePath);
-    let may_have_notes = !data.uses.is_empty() && !data.is_disposable();
+    // No use lists the volumes that an image gives to several replicas.
+    let has_image_volumes = data.images.values().any(|image| !image.paths.is_empty());
+    let may_have_notes = (!data.uses.is_empty() || has_image_volumes) && !data.is_disposable();
 
     if has_folders || may_have_notes {
         data.restored_folders = Some(RestoredFolders { is_waiting: true, ..Default::default() });

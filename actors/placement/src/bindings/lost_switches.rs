@@ -49,7 +49,23 @@ fn other_image_volume(service: &Service, note: &UsedPlace) -> Option<String> {
     let noted = VolumeOwner::of_volume(&note.location)?;
     let own = VolumeOwner { service_id: service.id.as_str(), ..noted };
 
-    (own != noted && service.spec.binds_image_volumes()).then(|| own.volume_at(&note.target))
+    let keeps_volumes = service.spec.binds_image_volumes() || keeps_unbound_volumes(service);
+    (own != noted && keeps_volumes).then(|| own.volume_at(&note.target))
+}
+
+/// Whether the tasks of a service return to the volumes of their image without a binding, as several replicas do.
+fn keeps_unbound_volumes(service: &Service) -> bool {
+    !service.spec.binds_image_volumes()
+        && service.task_spec().is_some_and(|spec| spec.instructions().keeps_image_volumes())
+}
+
+/// Returns a use without a location for each path at which a task gets such a volume. The record lists none of them.
+fn unbound_uses(service: &Service, task: &Task, data: &ProjectData) -> Vec<DataUse> {
+    let image = data.images.get(service.name()).filter(|_| keeps_unbound_volumes(service));
+    let declared = image.into_iter().flat_map(|image| &image.paths);
+    let unmounted = declared.filter(|path| !task.spec.has_mount_at(path));
+
+    unmounted.map(|path| DataUse { target: path.clone(), ..Default::default() }).collect()
 }
 
 /// Whether the survey of a project has yet to begin, or to hear from a node that can answer.
@@ -79,7 +95,8 @@ pub fn describe_wait(view: &View, task: &Task) -> Option<Sentence> {
     }
 
     let own_node = pinned_node.unwrap_or(task.node_id.as_str());
-    let mut uses = data.uses.iter().filter(|one| one.service == name);
+    let unbound = unbound_uses(service, task, &data);
+    let mut uses = data.uses.iter().filter(|one| one.service == name).chain(&unbound);
     let why = uses.find_map(|one| describe_due_report(view, survey, one, own_node))?;
     Some(Sentence::new(StatusReason::DataAwaited, why))
 }
@@ -138,12 +155,15 @@ fn describe_switch(
         return None;
     }
 
+    let is_unbound =
+        view.service_named(&newer.service).is_some_and(|one| keeps_unbound_volumes(one));
     let repetition = match newer.kind() {
         Kind::Volume => "run `swarmctl up` with the compose file that mounts it",
         Kind::NodePath | Kind::SentFolder => {
             "run `swarmctl up` with the compose file that mounts it, and add --reset-mounts if the \
              project has changed its folder or node"
         }
+        Kind::ImageVolume if is_unbound => "run `swarmctl down` without -v, and then `swarmctl up`",
         Kind::ImageVolume => "mount that volume there by its `name:`, and run `swarmctl up`",
     };
     let acceptance = command_to_use_volume(view, &outdated)

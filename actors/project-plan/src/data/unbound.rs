@@ -94,7 +94,7 @@ fn may_succeed(
 }
 
 /// Whether a spec mounts the volume of a use by its name.
-fn mounts_volume_of(spec: &ServiceSpec, old: &DataUse) -> bool {
+pub(super) fn mounts_volume_of(spec: &ServiceSpec, old: &DataUse) -> bool {
     let mut mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
     mounts.any(|mount| mount.source.replace("{{.Task.Slot}}", "1") == old.location)
 }

@@ -22,7 +22,8 @@ pub(crate) fn record_notes(
     let notes = collect_notes(&listed, &|id: &str| view.node_name(id).to_owned());
 
     for note in notes {
-        let has_recorded_service = data.uses.iter().any(|one| one.service == note.service);
+        let has_recorded_service = data.uses.iter().any(|one| one.service == note.service)
+            || data.images.get(&note.service).is_some_and(|image| image.declares(&note.target));
         if note.generation <= complete_until || !has_recorded_service || !is_news(survey, &note) {
             continue;
         }

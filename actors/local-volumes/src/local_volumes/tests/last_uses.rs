@@ -5,7 +5,8 @@ use actors_state::store::Transaction;
 use prost_types::Timestamp;
 use protocol::{
     image_volume::VolumeOwner,
-    swarm::{LocalVolume, ProjectData, RestoredFolders, UsedPlace, data_use::Kind},
+    swarm::{ImagePaths, LocalVolume, ProjectData, RestoredFolders, UsedPlace, data_use::Kind},
+    wire::{ReplicatedService, service_spec::Mode},
 };
 use rand::{SeedableRng, rngs::StdRng};
 use rollout::NAMESPACE_LABEL;
@@ -130,4 +131,27 @@ fn wait_names_the_volume_of_an_image_that_a_later_service_has_used() {
     report(&mut tx, &[UsedPlace { service: "db".into(), generation: 30, ..place }], &[&volume]);
 
     assert!(waits_with(&tx, &volume));
+}
+
+#[test]
+fn replicas_wait_for_the_volumes_of_their_image_that_a_later_service_has_used() {
+    let mut tx = restored();
+    update_db(&mut tx, |spec| {
+        spec.mode = Some(Mode::Replicated(ReplicatedService { replicas: 2 }));
+        spec.container_mut().unwrap().mounts.clear();
+        spec.container_mut().unwrap().image = "db".into();
+        protocol::compose_project::keep_image_volumes(spec);
+    });
+    let mut data = tx.project_data("shop").unwrap();
+    data.uses.clear();
+    data.images.insert("db".into(), ImagePaths { paths: vec!["/state".into()] });
+    tx.put_project_data("shop", Some(&data)).unwrap();
+    assert!(waits_with(&tx, "so the nodes are asked"));
+
+    let volume = VolumeOwner::new("db", 1, "later").volume_at("/state");
+    let place = UsedPlace::at(Kind::ImageVolume, "/state", &volume);
+    report(&mut tx, &[UsedPlace { service: "db".into(), generation: 30, ..place }], &[&volume]);
+
+    assert!(waits_with(&tx, &volume));
+    assert!(waits_with(&tx, "swarmctl down"));
 }

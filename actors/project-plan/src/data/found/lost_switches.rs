@@ -56,7 +56,8 @@ impl FoundUses<'_> {
             }
 
             for lost in before.lost_places().filter(|place| place.service == service.name) {
-                let is_found = self.candidates.iter().any(|place| place.has_target_of(lost));
+                let is_found = self.candidates.iter().any(|place| place.has_target_of(lost))
+                    || self.unbound.get(service.name).is_some_and(|volumes| volumes.has(lost));
                 let is_judged = is_found || has_all_answers || self.may_leave_data(service.name);
 
                 if is_judged || self.has_place(service, lost, before) {

@@ -4,6 +4,7 @@
 mod lost_switches;
 #[cfg(test)]
 mod tests;
+mod unbound;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,6 +24,7 @@ use protocol::{
 };
 use rollout::{plan::data::ServiceMounts, planner::Running};
 
+use self::unbound::UnboundVolumes;
 use super::DataPlan;
 
 /// How many candidates or nodes a finding names.
@@ -36,8 +38,8 @@ pub(super) struct FoundUses<'f> {
     candidates: Vec<UsedPlace>,
     /// The services that will be created, and have no ID yet after which the volumes of their image are named.
     services_without_id: Vec<&'f str>,
-    /// The earlier IDs of new services whose image volumes are not bound, as with several replicas or on each node.
-    unbound_ids: BTreeMap<String, String>,
+    /// By the name of a service whose image volumes are not bound, as with several replicas or on each node.
+    unbound: BTreeMap<&'f str, UnboundVolumes<'f>>,
 }
 
 impl<'f> FoundUses<'f> {
@@ -56,7 +58,7 @@ impl<'f> FoundUses<'f> {
             wanted: wanted.to_vec(),
             candidates: Vec::new(),
             services_without_id: Vec::new(),
-            unbound_ids: BTreeMap::new(),
+            unbound: BTreeMap::new(),
         };
         let Some(found) = facts.found.as_ref().filter(|_| !record.is_disposable()) else {
             return uses;
@@ -67,6 +69,9 @@ impl<'f> FoundUses<'f> {
             let has_id = running.contains_key(name) || record.next_service_id(name).is_some();
 
             uses.add_service(spec, found, has_id);
+            if let Some(volumes) = UnboundVolumes::of(spec, facts, record, running) {
+                uses.unbound.insert(name, volumes);
+            }
         }
         uses
     }
@@ -88,15 +93,15 @@ impl<'f> FoundUses<'f> {
             if own.iter().all(|place| place.kind() != Kind::ImageVolume) {
                 own.extend(image_volumes_by_name(spec, facts, found));
             }
-        } else if !has_id && let Some(id) = noted_id(name, facts, found) {
-            self.unbound_ids.insert(name.to_owned(), id.to_owned());
         }
         self.candidates.extend(own);
     }
 
     /// Lets each new service return to the volumes of its image as after `down`, unless they are those of several IDs.
     pub(super) fn record_image_volumes(&self, record: &mut ProjectData) {
-        record.reserved_service_ids.extend(self.unbound_ids.clone());
+        for volumes in self.unbound.values() {
+            volumes.reserve(record);
+        }
 
         for service in self.services_without_id.iter().copied() {
             let is_own =
@@ -145,6 +150,9 @@ impl<'f> FoundUses<'f> {
                 plan.record.left_uses.extend(missed.iter().map(|place| place.to_use()));
             }
             plan.findings.extend(self.data_of_other_origin(service.name, &still_mounted));
+            if let Some(volumes) = self.unbound.get(service.name) {
+                volumes.report(plan, self.may_leave_data(service.name));
+            }
 
             if self.has_new_place(service.name, before, &plan.record) {
                 plan.findings.extend(self.awaited_nodes(service.name, found));
@@ -252,20 +260,6 @@ fn absent_nodes(service: &str, found: &FoundData) -> Option<Finding> {
 
 fn first_names(names: &[String]) -> String {
     names[..names.len().min(NAMED_MAX)].join(", ")
-}
-
-/// Returns the ID after which the image volumes of a service were last named.
-fn noted_id<'f>(service: &str, facts: &DataFacts, found: &'f FoundData) -> Option<&'f str> {
-    let own = found.places.iter().filter(|place| {
-        place.service == service
-            && place.kind() == Kind::ImageVolume
-            && !is_of_other_origin(place, facts)
-    });
-    let last = own.max_by_key(|place| place.generation)?;
-
-    VolumeOwner::of_volume(&last.location)
-        .map(|owner| owner.service_id)
-        .filter(|id| is_service_id(id))
 }
 
 /// Whether a place was deployed from elsewhere, and the user has not confirmed that this is the same project.

@@ -138,6 +138,47 @@ fn replicas_return_to_the_noted_volumes_of_their_image() {
     assert_eq!(plan.record.next_service_id(SERVICE), Some(&*id("a")));
 }
 
+fn two_replicas() -> ServiceSpec {
+    ServiceSpec { mode: Some(Mode::Replicated(ReplicatedService { replicas: 2 })), ..database() }
+}
+
+/// Returns the facts for replicas that have last run under the ID `b`, the second one on `w2`.
+fn facts_with_later_replicas() -> DataFacts {
+    let places = vec![place_in(&volume("b"), Kind::ImageVolume, &two_replicas(), "/data")];
+    let name = VolumeOwner::new(SERVICE, 2, &id("b")).volume_at("/data");
+    let second = FoundVolume { name, node_id: "w2".into(), ..Default::default() };
+
+    facts_with(FoundData { places, volumes: vec![volume("b"), second], ..Default::default() })
+}
+
+#[test]
+fn deployed_replicas_are_refused_if_the_volumes_of_their_image_have_a_later_id() {
+    let spec = two_replicas();
+    let facts = facts_with_later_replicas();
+
+    for (letter, expected) in [("a", true), ("b", false)] {
+        let deployed = Service { id: id(letter), spec: Some(spec.clone()), ..Default::default() };
+        let running = Running::from([(SERVICE.to_owned(), deployed)]);
+
+        let plan = plan_data(&[&spec], &[], &facts, &running, &Default::default());
+
+        assert_eq!(plan.findings.iter().any(|finding| finding.is_harm), expected, "{letter}");
+    }
+}
+
+#[test]
+fn removed_replicas_return_to_the_later_volumes_on_their_nodes() {
+    let mut cluster = DataSnapshot::default();
+    cluster.record.reserved_service_ids.insert(SERVICE.into(), id("a"));
+    let facts = facts_with_later_replicas();
+
+    let plan = plan_data(&[&two_replicas()], &[], &facts, &Running::new(), &cluster);
+
+    assert!(plan.findings.iter().all(|finding| !finding.is_harm));
+    assert_eq!(plan.record.next_service_id(SERVICE), Some(&*id("b")));
+    assert_eq!(plan.record.slot_nodes[SERVICE].node_ids[&2], "w2");
+}
+
 fn mounting(volume: &str) -> ServiceSpec {
     let mut spec = database();
     spec.container_mut().unwrap().mounts = vec![Mount::of_project_volume("shop", volume, "/data")];
