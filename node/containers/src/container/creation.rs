@@ -128,7 +128,7 @@ impl TaskContainer {
         let start = move |docker: Docker| async move {
             let started = docker.start_container(&id, None).await;
             drop(networks);
-            started
+            started.map(drop)
         };
 
         if let Err(error) = self.unfinished.send(&self.node.engine, start).await {

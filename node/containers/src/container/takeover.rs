@@ -95,8 +95,7 @@ impl TaskContainer {
         }
 
         let plan = self.plan(&self.overlays().routers(None).await?).await?;
-        // A takeover connects the container again. Engines then ignore a MAC address below API 1.54, and our client
-        // library speaks at most 1.53.
+        // A takeover connects the container again. Engines below API 1.54 then ignore a MAC address.
         let would_lose_mac_address = plan.has_mac_address();
         let creator = self.node.takeovers.creator(predecessor);
         let is_usable = matches!(container.phase, ContainerPhase::Ended(_))

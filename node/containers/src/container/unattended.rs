@@ -1,7 +1,11 @@
 //! Runs a command in a container for the node itself: a hook, or an early health check.
 
 use actors_agent::agent::traits::ExecutorError;
-use bollard::{Docker, exec::StartExecResults, models::ExecConfig};
+use bollard::{
+    Docker,
+    exec::{StartExecOptions, StartExecResults},
+    models::ExecConfig,
+};
 use futures_util::StreamExt;
 
 use crate::{CALL_TIMEOUT, engine::Engine, streams::exec::await_state};
@@ -19,7 +23,9 @@ pub(super) async fn run_unattended(
     let create = |docker: Docker| async move { docker.create_exec(container_id, config).await };
     let id = &engine.call(CALL_TIMEOUT, create).await?.id;
 
-    let start = |docker: Docker| async move { docker.start_exec(id, None).await };
+    // Without options, bollard would inspect the command first.
+    let options = Some(StartExecOptions::default());
+    let start = |docker: Docker| async move { docker.start_exec(id, options).await };
     let mut last_output = Vec::new();
     if let StartExecResults::Attached { mut output, input: _open } =
         engine.call(CALL_TIMEOUT, start).await?

@@ -9,7 +9,7 @@ use bollard::{
 };
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
-use http::{HeaderValue, Method};
+use http::{HeaderValue, Method, Uri, uri::PathAndQuery};
 use serde_json::Value;
 
 /// The size of one answer, or of one line of a stream. A list has about 2 KiB per container.
@@ -32,14 +32,22 @@ pub(crate) async fn get_unversioned(docker: Docker, target: &str) -> Result<Valu
     Ok(serde_json::from_slice(&bytes.await?)?)
 }
 
+/// Returns the bytes of an answer as they arrive.
+pub(crate) fn parts(
+    docker: Docker,
+    target: &str,
+) -> impl Stream<Item = Result<Bytes, Error>> + use<> {
+    let target = versioned(&docker, target);
+    send(docker, Method::GET, &target, None)
+}
+
 /// Returns the bytes of an answer, and stops reading once it has `bytes` of them.
 pub(crate) async fn beginning(
     docker: Docker,
     target: &str,
     bytes: usize,
 ) -> Result<Vec<u8>, Error> {
-    let target = versioned(&docker, target);
-    let mut parts = pin!(send(docker, Method::GET, &target, None));
+    let mut parts = pin!(parts(docker, target));
 
     let mut received = Vec::new();
     while received.len() < bytes
@@ -140,19 +148,53 @@ fn append(bytes: &mut Vec<u8>, part: &[u8]) -> Result<(), Error> {
 }
 
 /// Sends a request without a body. bollard has no function for that, so this changes the request of
-/// one that returns the bytes of its answer. `..` and `#` cut off both ends of its path.
+/// one that returns the bytes of its answer.
 fn send(
     docker: Docker,
     method: Method,
     target: &str,
     auth: Option<HeaderValue>,
 ) -> impl Stream<Item = Result<Bytes, Error>> + use<> {
+    let target = match PathAndQuery::try_from(escaped(target)) {
+        Ok(target) => target,
+        Err(error) => return stream::iter([Err(Error::from(error))]).left_stream(),
+    };
+
     let docker = docker.with_request_modifier(move |mut request| {
+        let mut uri = request.uri().clone().into_parts();
+        uri.path_and_query = Some(target.clone());
+        *request.uri_mut() = Uri::from_parts(uri).expect("only the path has changed");
+
         request.method_mut().clone_from(&method);
         if let Some(auth) = &auth {
             request.headers_mut().insert(REGISTRY_AUTH, auth.clone());
         }
         request
     });
-    docker.export_container(&format!("..{target}#"))
+    docker.export_container("replaced").right_stream()
+}
+
+/// Escapes the bytes that a path with its query cannot contain. Names from users may have them.
+fn escaped(target: &str) -> String {
+    let mut text = String::new();
+    for byte in target.bytes() {
+        if byte.is_ascii_graphic() && !b"\"#<>\\^`{|}".contains(&byte) {
+            text.push(char::from(byte));
+        } else {
+            text.push_str(&format!("%{byte:02X}"));
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn target_keeps_its_query_and_escapes_what_a_request_cannot_carry() {
+        let valid = "/images/host:5000/app@sha256:1f/json?filters=%7B%7D&all=true";
+        assert_eq!(escaped(valid), valid);
+        assert_eq!(escaped("/volumes/a b#é"), "/volumes/a%20b%23%C3%A9");
+    }
 }

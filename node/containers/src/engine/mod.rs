@@ -19,8 +19,7 @@ use std::{
 };
 
 use actors_agent::agent::traits::{ExecutorError, StorageError};
-use bollard::{API_DEFAULT_VERSION, BollardRequest, ClientVersion, Docker, errors::Error};
-use http::{Uri, uri::PathAndQuery};
+use bollard::{API_DEFAULT_VERSION, ClientVersion, Docker, errors::Error};
 use protocol::address::Address;
 use tokio::{sync::Semaphore, time::timeout};
 
@@ -230,14 +229,12 @@ impl Engine {
 
     /// Creates a client whose calls name this version. Only checks that a socket exists.
     fn connect(&self, version: ClientVersion) -> Result<Docker, Error> {
-        let docker = match &self.address {
+        match &self.address {
             EngineAddress::Unix(path) => {
                 Docker::connect_with_unix(&path.to_string_lossy(), NO_TIMEOUT, &version)
             }
             EngineAddress::Tcp(address) => Docker::connect_with_http(address, NO_TIMEOUT, &version),
-        };
-        let prefix = format!("/v{version}");
-        Ok(docker?.with_request_modifier(move |request| corrected(request, &prefix)))
+        }
     }
 
     fn explain(&self, error: Error) -> EngineError {
@@ -258,19 +255,6 @@ impl Engine {
     fn unreachable(&self, reason: impl Into<String>) -> EngineError {
         EngineError::Unreachable { address: self.address.to_string(), reason: reason.into() }
     }
-}
-
-/// Completes a request of bollard 0.21, which forgets the API version in the path.
-fn corrected(mut request: BollardRequest, prefix: &str) -> BollardRequest {
-    let path = request.uri().path_and_query().map_or("/", PathAndQuery::as_str);
-    // Other releases do not forget it.
-    let path = path.strip_prefix(prefix).unwrap_or(path);
-    let mut parts = request.uri().clone().into_parts();
-    parts.path_and_query = format!("{prefix}{path}").parse().ok();
-    if let Ok(uri) = Uri::from_parts(parts) {
-        *request.uri_mut() = uri;
-    }
-    request
 }
 
 fn api_version(text: &str) -> Option<ClientVersion> {

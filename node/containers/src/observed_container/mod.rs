@@ -127,7 +127,7 @@ impl ObservedContainer {
         }
         let id = &self.status.container_id;
         let limit = self.grace_period.saturating_add(KILL_TIMEOUT);
-        let stop = |docker: Docker| async move { docker.stop_container(id, None).await };
+        let stop = |docker: Docker| async move { docker.stop_container(id, None).await.map(drop) };
         ignore_missing(engine.call_beginning(STOP_BEGINNING, limit, stop).await)
     }
 
@@ -147,7 +147,9 @@ impl ObservedContainer {
         let options =
             StopContainerOptionsBuilder::new().t(seconds.try_into().unwrap_or(i32::MAX)).build();
 
-        let stop = |docker: Docker| async move { docker.stop_container(id, Some(options)).await };
+        let stop = |docker: Docker| async move {
+            docker.stop_container(id, Some(options)).await.map(drop)
+        };
         ignore_missing(engine.call_beginning(STOP_BEGINNING, limit, stop).await)
     }
 

@@ -1,6 +1,7 @@
 //! The connection to the standard streams of a container.
 //!
-//! bollard's own call guesses from each part of the output whether it is a frame, and so loses bytes of a terminal.
+//! bollard's own call may inspect the container to learn whether it has a terminal, and fails for an answer that its
+//! types do not expect.
 
 use std::{io, pin::Pin};
 

@@ -10,7 +10,7 @@ use bollard::{
     Docker,
     container::LogOutput,
     errors::Error,
-    exec::{ResizeExecOptions, StartExecResults},
+    exec::{ResizeExecOptions, StartExecOptions, StartExecResults},
     models::{ExecConfig, ExecInspectResponse},
 };
 use bytes::Bytes;
@@ -61,7 +61,8 @@ pub(crate) async fn run_command(
     let create = |docker: Docker| async move { docker.create_exec(name, config(start)).await };
     let id = &engine.call(CALL_TIMEOUT, create).await?.id;
     // A task of its own, so that the command is also killed if the session ends while it starts.
-    let starting = actix_rt::spawn(start_command(node.engine.clone(), id.clone(), container));
+    let command = start_command(node.engine.clone(), id.clone(), container, terminal.is_some());
+    let starting = actix_rt::spawn(command);
     let started = starting.await.map_err(|error| ExecutorError::Failed(error.to_string()))?;
     // `processes` is dropped first, so that a command is killed before it sees the end of input that was cut off.
     let StartedCommand { frames, mut input, processes } = started?;
@@ -118,11 +119,12 @@ async fn start_command(
     engine: Rc<Engine>,
     id: String,
     container: String,
+    has_terminal: bool,
 ) -> Result<StartedCommand, ExecutorError> {
     let id = &id;
-    // Started as if it had no terminal, so that the engine sends frames. bollard takes raw output
-    // that begins with certain bytes for a frame.
-    let begin = |docker: Docker| async move { docker.start_exec(id, None).await };
+    // The output of a terminal has no frames.
+    let options = StartExecOptions { tty: has_terminal, ..StartExecOptions::default() };
+    let begin = |docker: Docker| async move { docker.start_exec(id, Some(options)).await };
     let StartExecResults::Attached { output: frames, input } =
         engine.call(CALL_TIMEOUT, begin).await?
     else {

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use crate::{
     NodeEngine,
     cleanup::containers_of_task,
-    engine::EngineError,
+    engine::{EngineError, answers},
     observed_container::{ContainerPhase, ObservedContainer},
     takeovers::Ownership,
 };
@@ -157,10 +157,9 @@ async fn request_parts(
     container: &str,
     options: LogOptions,
 ) -> Result<LogLines, EngineError> {
-    // bollard's own function for logs waits for the end of a line, however long that is. This one
-    // returns what the engine sends, and `#` cuts off the end of its path.
-    let path = format!("{container}/logs?{}#", query(&options));
-    let received = node.engine.client().await?.export_container(&path);
+    // bollard's own function for logs may inspect the container, and fails for an answer that its types do not expect.
+    let target = format!("/containers/{container}/logs?{}", query(&options));
+    let received = answers::parts(node.engine.client().await?, &target);
     let mut decoder = LogDecoder::default();
     // At the end, the last line is complete.
     let received = received.map(Some).chain(stream::iter([None]));

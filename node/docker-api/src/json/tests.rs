@@ -222,10 +222,7 @@ fn keys(value: &Value, path: &str, found: &mut std::collections::BTreeSet<String
 
 /// Returns the outermost keys that a model of bollard drops.
 fn unknown_keys<Model: DeserializeOwned + Serialize>(message: impl Json) -> Vec<String> {
-    // The API's description has another spelling than Docker itself.
-    let ours: Value =
-        serde_json::from_str(&to_value(message).to_string().replace("Healthcheck", "HealthCheck"))
-            .unwrap();
+    let ours = to_value(message);
     let theirs =
         serde_json::to_value(serde_json::from_value::<Model>(ours.clone()).unwrap()).unwrap();
     let [mut all, mut known] = Default::default();
@@ -247,6 +244,8 @@ fn keys_and_values_are_those_of_the_api_description() {
         spec.rollback.iter_mut().for_each(|config| config.failure_action = 0);
         let mut task: wire::Task = generator.any("Task");
         task.spec.clone_from(&spec.task);
+        // The description gives an attachment the network of `/networks`, and Docker sends that of a swarm.
+        task.networks.iter_mut().for_each(|attachment| attachment.network = None);
         let service =
             wire::Service { spec: Some(spec), previous_spec: None, ..generator.any("Service") };
         unknown.extend(unknown_keys::<models::Service>(CountedService(
@@ -281,7 +280,6 @@ fn keys_and_values_are_those_of_the_api_description() {
         "/clustervolume/spec/secrets",
         "/description/csiinfo",
         "/genericresources",
-        "/networksattachments",
         "/volumes",
     ];
     assert_eq!(Vec::from_iter(unknown), expected);

@@ -80,7 +80,8 @@ async fn images(configuration: &Configuration) -> Option<Vec<ImageSummary>> {
         }
         EngineAddress::Tcp(address) => Docker::connect_with_http(address, limit, version),
     };
-    let engine = engine.ok()?;
+    // An engine refuses versions that it does not speak.
+    let engine = engine.ok()?.negotiate_version().await.ok()?;
     let is_used = match configuration.executor {
         ExecutorKind::Process => false,
         ExecutorKind::Docker => true,
