@@ -1,6 +1,6 @@
 //! What all pages have: the navigation and the banner.
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use swarm_client::Error;
 
 use crate::{
@@ -71,7 +71,7 @@ fn failure(reason: &str) -> Content {
     Content { title: "Error".to_owned(), body }
 }
 
-fn banner(cluster: &ClusterState) -> Markup {
+fn banner(cluster: &ClusterState) -> Html {
     html! {
         @if let Some(error) = &cluster.error {
             strong { "No connection to a manager. " }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use maud::Markup;
+use maud::Html;
 use protocol::{
     operator::OperatorRole,
     swarm::{ListTaskSummariesRequest, ListTaskSummariesResponse, NodeSummary, ServiceSummary},
@@ -53,7 +53,7 @@ impl Query {
         self.page.unwrap_or(1).max(1) as usize
     }
 
-    pub(crate) fn pager(&self, total: usize, size: usize) -> Markup {
+    pub(crate) fn pager(&self, total: usize, size: usize) -> Html {
         pager(self.page(), total.div_ceil(size), |page| {
             let query = Self { page: Some(page as u32), ..self.clone() };
             format!("?{}", serde_urlencoded::to_string(query).expect("all values are plain"))
@@ -61,7 +61,7 @@ impl Query {
     }
 
     /// The items of this page, and the links to the others.
-    pub(crate) fn paged<'a, T>(&self, items: &'a [T], size: usize) -> (&'a [T], Markup) {
+    pub(crate) fn paged<'a, T>(&self, items: &'a [T], size: usize) -> (&'a [T], Html) {
         (items.chunks(size).nth(self.page() - 1).unwrap_or_default(), self.pager(items.len(), size))
     }
 }
@@ -80,7 +80,7 @@ pub(crate) struct Visit {
 /// The part of a page that differs from the others.
 pub(crate) struct Content {
     pub(crate) title: String,
-    pub(crate) body: Markup,
+    pub(crate) body: Html,
 }
 
 impl Visit {

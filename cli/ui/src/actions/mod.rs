@@ -6,7 +6,7 @@ pub(crate) mod stack;
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::finding::Finding;
 use swarm_client::Error;
 use tonic::Status;
@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The page of a dry run. `target` names the object by its ID, because a name can pass to another one.
-fn confirmation(title: String, plan: Markup, target: &str, back: &str) -> Content {
+fn confirmation(title: String, plan: Html, target: &str, back: &str) -> Content {
     let body = html! {
         section.card.narrow {
             h1 { (title) "?" }
@@ -45,7 +45,7 @@ fn harm_codes(findings: &[Finding]) -> Option<String> {
 }
 
 /// Shows the findings of a dry run that need attention, the harms first.
-fn warnings_among(findings: &[Finding]) -> Markup {
+fn warnings_among(findings: &[Finding]) -> Html {
     let mut warnings = Vec::from_iter(findings.iter().filter(|finding| finding.is_warning()));
     warnings.sort_by_key(|finding| !finding.is_harm);
 

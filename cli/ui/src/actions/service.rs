@@ -1,7 +1,7 @@
 //! Scales, restarts and rolls back services, restores their earlier versions, and pauses, resumes and promotes
 //! their updates. Each action first shows its effect, and needs a confirmation.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::{
     finding::Finding,
     harm,
@@ -125,7 +125,7 @@ async fn plan_update(
     spec: ServiceSpec,
     rollback: Rollback,
     findings: &mut Vec<Finding>,
-) -> Result<Markup, Error> {
+) -> Result<Html, Error> {
     let before = service.spec.clone().unwrap_or_default();
     let is_return = rollback == Rollback::Previous || visit.action == "restore";
     let occasion = if is_return { Occasion::Rollback } else { Occasion::Deployment };
@@ -163,7 +163,7 @@ async fn plan_update(
 }
 
 /// Lists the tasks that an update would change. A task with an `instance_node_id` is global, and has no slot.
-fn planned_tasks(visit: &Visit, tasks: &[PlannedTask]) -> Markup {
+fn planned_tasks(visit: &Visit, tasks: &[PlannedTask]) -> Html {
     let rows = html! {
         @for task in tasks.iter().take(ROWS_MAX) {
             tr {

@@ -1,6 +1,6 @@
 //! Restores a revision of a stack.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::{
     harm,
     swarm::{
@@ -86,7 +86,7 @@ async fn dry_run(visit: &Visit, request: RollbackStackRequest) -> Result<Deploym
 
 /// Shows how the spec of a service would change. A service that is created or removed has nothing
 /// to compare.
-fn changes_of(service: &str, differences: &[ServiceDifference]) -> Markup {
+fn changes_of(service: &str, differences: &[ServiceDifference]) -> Html {
     for difference in differences {
         if let Some(running) = &difference.running
             && let Some(restored) = &difference.deployed

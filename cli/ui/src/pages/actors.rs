@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::swarm::{Actor, ListActorsRequest, actor::State};
 use swarm_client::Error;
 
@@ -46,7 +46,7 @@ fn split(actor: &Actor) -> (&str, &str) {
     of_task.or(actor.path.rsplit_once('/')).unwrap_or(("", &actor.path))
 }
 
-fn row(actor: &Actor) -> Markup {
+fn row(actor: &Actor) -> Html {
     let health = match actor.state() {
         State::Running => Health(Severity::Good, "running"),
         State::BackingOff => Health(Severity::Bad, "restarting"),
@@ -71,7 +71,7 @@ fn row(actor: &Actor) -> Markup {
     }
 }
 
-fn raft_group(cluster: &ClusterState) -> Markup {
+fn raft_group(cluster: &ClusterState) -> Html {
     let rows = html! {
         @for member in cluster.members() {
             tr {

@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, btree_map::Entry},
 };
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::workload::DecisionEvent;
 use swarm_client::{Error, events::ClusterEvent};
 
@@ -137,7 +137,7 @@ fn decision_severity(decision: DecisionEvent) -> Severity {
 }
 
 /// Renders one event. The ID lets a live update keep the row when newer events arrive.
-fn row(&EventRow { event, node_name, count }: &EventRow<'_>) -> Markup {
+fn row(&EventRow { event, node_name, count }: &EventRow<'_>) -> Html {
     html! {
         tr id={ (event.kind) (event.version) (event.id) (event.event) } {
             td { (clock(event.time)) }

@@ -6,7 +6,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures_util::{Stream, StreamExt, stream};
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::swarm::TaskSummary;
 use swarm_client::{Error, time};
 
@@ -27,7 +27,7 @@ pub(super) fn filter(visit: &Visit, service_id: &str) -> LogFilter {
 }
 
 /// Renders the last lines, under a form that searches them and selects one of `tasks`.
-pub(super) fn section(filter: &LogFilter, tail: &LogTail, tasks: &[TaskSummary]) -> Markup {
+pub(super) fn section(filter: &LogFilter, tail: &LogTail, tasks: &[TaskSummary]) -> Html {
     let fields = html! {
         a.button href=(download_address(filter)) { "Download" }
         @if !tasks.is_empty() { (task_selection(filter.task_id.as_deref(), tasks)) }
@@ -59,7 +59,7 @@ fn download_address(filter: &LogFilter) -> String {
 
 /// Renders the menu that selects a task. If the selected task is not in `tasks`, it gets an extra entry, so that
 /// the form keeps the selection.
-fn task_selection(selected: Option<&str>, tasks: &[TaskSummary]) -> Markup {
+fn task_selection(selected: Option<&str>, tasks: &[TaskSummary]) -> Html {
     let is_selected = |task: &TaskSummary| selected == Some(task.id.as_str());
 
     html! {
@@ -78,7 +78,7 @@ fn task_selection(selected: Option<&str>, tasks: &[TaskSummary]) -> Markup {
     }
 }
 
-fn line_on_page(line: &TaskLine) -> Markup {
+fn line_on_page(line: &TaskLine) -> Html {
     html! {
         div {
             span.muted { (clock(line.time)) " " (line.task) @if line.is_stderr { " (stderr)" } }

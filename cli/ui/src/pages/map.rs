@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::{
     swarm::{ListTaskSummariesRequest, NodeSummary, ServiceSummary, TaskSummary},
     wire::NodeRole,
@@ -94,7 +94,7 @@ fn matching_nodes<'n>(all: &'n [NodeSummary], query: &Query, label: &str) -> Vec
 }
 
 /// Renders the menu of the labels by which nodes can be grouped.
-fn label_selection(nodes: &[NodeSummary], selected: &str) -> Markup {
+fn label_selection(nodes: &[NodeSummary], selected: &str) -> Html {
     let labels = BTreeSet::from_iter(nodes.iter().flat_map(|node| node.labels.keys()));
     html! {
         select name="group" aria-label="Group by label" {
@@ -108,7 +108,7 @@ fn label_selection(nodes: &[NodeSummary], selected: &str) -> Markup {
 
 /// Shows the tasks that have no tile on a node. Without them, the map of a broken cluster would
 /// look healthy.
-fn missing_tasks_card(services: &[ServiceSummary]) -> Markup {
+fn missing_tasks_card(services: &[ServiceSummary]) -> Html {
     let groups = Vec::from_iter(services.iter().flat_map(missing_tasks));
     if groups.is_empty() {
         return html! {};
@@ -150,7 +150,7 @@ fn missing_tasks(service: &ServiceSummary) -> impl Iterator<Item = MissingTasks<
 }
 
 /// Renders a node with its reservations, and a tile for each of its tasks among `tasks`.
-fn node_card(node: &NodeSummary, tasks: &[TaskSummary]) -> Markup {
+fn node_card(node: &NodeSummary, tasks: &[TaskSummary]) -> Html {
     let tasks = Vec::from_iter(tasks.iter().filter(|task| task.node_id == node.id));
     let role = if node.role() == NodeRole::Manager { "manager" } else { "worker" };
 
@@ -171,7 +171,7 @@ fn node_card(node: &NodeSummary, tasks: &[TaskSummary]) -> Markup {
 
 /// Renders a task in the colour of its state. A crowded node has no room for all names, so only the tasks that need
 /// attention keep theirs: those that replace a failed task.
-fn tile(node: &NodeSummary, task: &TaskSummary) -> Markup {
+fn tile(node: &NodeSummary, task: &TaskSummary) -> Html {
     let Health(severity, state) = Health::of_task(task);
     let address = path("tasks", &task.id);
     let shows_name = node.tasks <= NAMED_TILES_MAX || task.follows_failure;

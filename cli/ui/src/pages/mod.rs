@@ -18,7 +18,7 @@ pub(crate) mod task;
 pub(crate) mod volumes;
 mod workload;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::swarm::{GetUsageResponse, ListTaskSummariesResponse};
 use swarm_client::Error;
 
@@ -34,7 +34,7 @@ fn usage_and_tasks(
     usage: &Polled<GetUsageResponse>,
     limits: UsageLimits,
     tasks: &Result<ListTaskSummariesResponse, Error>,
-) -> Markup {
+) -> Html {
     let table = html! {
         @match tasks {
             Ok(listed) => {
@@ -48,7 +48,7 @@ fn usage_and_tasks(
 }
 
 /// Renders the answer of a feed, or why there is none.
-fn answered<T>(polled: &Polled<T>, render: impl FnOnce(&T) -> Markup) -> Markup {
+fn answered<T>(polled: &Polled<T>, render: impl FnOnce(&T) -> Html) -> Html {
     match polled.as_deref() {
         None => empty("Waiting for the leader."),
         Some(Err(error)) => empty(error.to_string()),
@@ -61,8 +61,8 @@ fn paged_table<T>(
     visit: &Visit,
     headings: &[&str],
     items: impl Iterator<Item = T>,
-    cells: impl Fn(&T) -> Markup,
-) -> Markup {
+    cells: impl Fn(&T) -> Html,
+) -> Html {
     let items = Vec::from_iter(items);
     let (items, pager) = visit.query.paged(&items, ROWS_MAX);
     let rows = html! { @for item in items { tr { (cells(item)) } } };
@@ -78,7 +78,7 @@ fn paged_table<T>(
 }
 
 /// Builds a page with one list and a search form. `hint` says what can be searched for.
-fn list_page(visit: &Visit, title: &str, hint: &str, list: Markup) -> Content {
+fn list_page(visit: &Visit, title: &str, hint: &str, list: Html) -> Content {
     let body = html! {
         header.title {
             h1 { (title) }

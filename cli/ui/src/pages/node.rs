@@ -1,6 +1,6 @@
 //! The page of a node: its conditions, reservations, usage and tasks, and the buttons that drain or activate it.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::{
     operator::OperatorRole,
     swarm::{ListTaskSummariesRequest, NodeSummary},
@@ -37,7 +37,7 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
 }
 
 /// Renders the buttons that would change the availability of a node.
-fn actions(node: &NodeSummary) -> Markup {
+fn actions(node: &NodeSummary) -> Html {
     let page = path("nodes", &node.id);
     html! {
         div.controls {
@@ -49,7 +49,7 @@ fn actions(node: &NodeSummary) -> Markup {
     }
 }
 
-fn conditions(node: &NodeSummary) -> Markup {
+fn conditions(node: &NodeSummary) -> Html {
     let status = node.status.clone().unwrap_or_default();
     html! {
         dl {

@@ -1,6 +1,6 @@
 //! The HTTP routes of all services.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::{
     swarm::{HttpOverview, HttpRouteStatus},
     workload::utc,
@@ -26,7 +26,7 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
 }
 
 /// Renders the routes that match the search, and the warnings that concern no single route.
-fn listing(visit: &Visit, http: &HttpOverview) -> Markup {
+fn listing(visit: &Visit, http: &HttpOverview) -> Html {
     let routes =
         http.routes.iter().filter(|route| visit.query.matches(&[&route.url, &route.service]));
 
@@ -38,7 +38,7 @@ fn listing(visit: &Visit, http: &HttpOverview) -> Markup {
 
 /// Renders the table cells of a route: its URL, service and serving tasks, the issuer and expiry date of its
 /// certificate, and its problems.
-fn cells(route: &HttpRouteStatus) -> Markup {
+fn cells(route: &HttpRouteStatus) -> Html {
     let has_certificate = route.expires_at != 0;
     html! {
         th scope="row" { (short(&route.url)) }

@@ -1,6 +1,6 @@
 //! The scheduled jobs.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::{
     swarm::{JobRuns, ServiceSummary},
     workload::utc,
@@ -32,7 +32,7 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
 
 /// Renders a job as the cells under [`HEADINGS`]. The next run is in UTC, without the letters of
 /// `2026-01-31T08:00:00Z`; a paused schedule has none.
-fn cells(job: &ServiceSummary, runs: &JobRuns) -> Markup {
+fn cells(job: &ServiceSummary, runs: &JobRuns) -> Html {
     let has_next_run = runs.next_due().is_some();
     let has_succeeded = runs.last_success_at != 0;
 

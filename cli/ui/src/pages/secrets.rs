@@ -1,6 +1,6 @@
 //! The names of secrets and configs, and their users.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_client::Error;
 
 use super::{answered, list_page, paged_table};
@@ -23,7 +23,7 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
 
 /// Renders the secrets and configs whose name, kind or users match the search. If either kind could not be listed,
 /// the error follows the table.
-fn listing(visit: &Visit, payloads: &PayloadList) -> Markup {
+fn listing(visit: &Visit, payloads: &PayloadList) -> Html {
     let matching = payloads.rows.iter().filter(|row| {
         let users = row.users.iter().map(String::as_str);
         let texts = Vec::from_iter(users.chain([row.name.as_str(), row.kind]));
@@ -38,7 +38,7 @@ fn listing(visit: &Visit, payloads: &PayloadList) -> Markup {
 
 /// Renders the table cells of a secret or config: its name, kind and age, and links to the first services that use
 /// it.
-fn cells(row: &PayloadRow) -> Markup {
+fn cells(row: &PayloadRow) -> Html {
     html! {
         th scope="row" { (row.name) }
         td { (row.kind) }

@@ -3,7 +3,7 @@
 
 use std::iter;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::{
     operator::OperatorRole,
     swarm::{
@@ -80,7 +80,7 @@ fn total_limits(spec: &ServiceSpec, running: u64) -> Option<UsageLimits> {
 }
 
 /// Renders the line under the title that sums a service up.
-fn facts(service: &ServiceSummary) -> Markup {
+fn facts(service: &ServiceSummary) -> Html {
     html! {
         p.facts {
             strong { (task_counts(service)) }
@@ -99,7 +99,7 @@ fn facts(service: &ServiceSummary) -> Markup {
 
 /// Renders the controls for those actions that the mode and the state of a service allow. A job with `runs` has no
 /// Restart, because its schedule or `service run` starts its tasks.
-fn actions(service: &ServiceSummary, details: Option<&ServiceDetails>) -> Markup {
+fn actions(service: &ServiceSummary, details: Option<&ServiceDetails>) -> Html {
     let state = service.update.as_ref().map(|update| update.state()).unwrap_or_default();
     let is_updating = matches!(state, UpdateState::Updating | UpdateState::RollbackStarted);
     let is_paused = matches!(state, UpdateState::Paused | UpdateState::RollbackPaused);
@@ -129,7 +129,7 @@ fn actions(service: &ServiceSummary, details: Option<&ServiceDetails>) -> Markup
 }
 
 /// Renders the state and the progress of the last update, if the service has had one.
-fn update_card(service: &ServiceSummary, details: Option<&ServiceDetails>) -> Markup {
+fn update_card(service: &ServiceSummary, details: Option<&ServiceDetails>) -> Html {
     let Some(status) = &service.update else { return html! {} };
     let Some(health) = Health::of_update(service) else { return html! {} };
     let replaced = service.desired.saturating_sub(service.outdated);
@@ -153,7 +153,7 @@ fn update_card(service: &ServiceSummary, details: Option<&ServiceDetails>) -> Ma
 
 /// Renders what the leader's explanations of an update add to its status `message`, which the page shows above
 /// them. A reason that is part of the message is dropped, and `MESSAGE: DETAIL` is cut to its detail.
-fn further_reasons(reasons: &[String], message: &str) -> Markup {
+fn further_reasons(reasons: &[String], message: &str) -> Html {
     let further = reasons
         .iter()
         .filter(|reason| !message.contains(*reason))
@@ -165,9 +165,9 @@ fn further_reasons(reasons: &[String], message: &str) -> Markup {
 fn explanation(
     cluster: &ClusterState,
     ServiceDetails { explanation, warnings, .. }: &ServiceDetails,
-) -> Markup {
+) -> Html {
     // Tasks often wait for the same reason.
-    let mut reasons: Vec<(Markup, u64)> = Vec::new();
+    let mut reasons: Vec<(Html, u64)> = Vec::new();
     for reason in explanation.tasks.iter().map(|task| why_not_running(cluster, task)) {
         match reasons.iter_mut().find(|(known, _)| known.0 == reason.0) {
             Some((_, count)) => *count += 1,
@@ -193,7 +193,7 @@ fn explanation(
 
 /// Renders the HTTP traffic, routes and problems of a service. `http` covers only this service, so its first entry
 /// of traffic is the only one. Without that entry there is no card.
-fn http_card(http: &HttpOverview) -> Markup {
+fn http_card(http: &HttpOverview) -> Html {
     let Some(traffic) = http.traffic.first() else { return html! {} };
     let [rate, errors, median, percentile_99] = traffic.figures();
 
@@ -217,7 +217,7 @@ fn http_card(http: &HttpOverview) -> Markup {
 
 /// Renders one route with its number of tasks and the issuer of its certificate. The URL is a link only if a
 /// browser can open it, which excludes a wildcard host such as `*.example.com`.
-fn route_line(route: &HttpRouteStatus) -> Markup {
+fn route_line(route: &HttpRouteStatus) -> Html {
     let can_be_opened = route.url.starts_with("http") && !route.url.contains('*');
     html! {
         p {
@@ -234,7 +234,7 @@ fn route_line(route: &HttpRouteStatus) -> Markup {
 
 /// Explains why a task does not run: its state, the end of its predecessor, its restart policy, and
 /// what the closest node lacks.
-pub(super) fn why_not_running(cluster: &ClusterState, task: &TaskExplanation) -> Markup {
+pub(super) fn why_not_running(cluster: &ClusterState, task: &TaskExplanation) -> Html {
     html! {
         (state_and_reason(task))
         @if let Some(end) = unmentioned_previous_end(task) {
@@ -275,7 +275,7 @@ fn unmentioned_previous_end(task: &TaskExplanation) -> Option<&TaskEnd> {
 }
 
 /// Renders a link to a node that cannot take a task, and each requirement that the node misses, with a remedy.
-fn unmet_requirements(cluster: &ClusterState, node: &NearestMiss) -> Markup {
+fn unmet_requirements(cluster: &ClusterState, node: &NearestMiss) -> Html {
     html! {
         (node_link(&node.node_id, cluster.node_name(&node.node_id)))
         @for lack in node.lacks.iter().take(ITEMS_MAX) { div.muted { (short(&lack.text)) "; " (short(&lack.remedy)) } }
@@ -284,7 +284,7 @@ fn unmet_requirements(cluster: &ClusterState, node: &NearestMiss) -> Markup {
 
 /// Lists the earlier versions of a service, newest first. All can be restored, but only the newest
 /// show their changes, which bounds the size of the page.
-fn history(ServiceDetails { service, history, .. }: &ServiceDetails) -> Markup {
+fn history(ServiceDetails { service, history, .. }: &ServiceDetails) -> Html {
     let earlier = match history {
         Ok(earlier) if earlier.is_empty() => {
             return empty("No earlier versions. Each update adds one.");

@@ -1,6 +1,6 @@
 //! The services and the revisions of a stack.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::{
     operator::OperatorRole,
     swarm::{Stack, StackRevision, stack_revision::State},
@@ -40,7 +40,7 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
 }
 
 /// Lists the revisions of a stack. A deployer can restore all but the newest.
-fn revisions(visit: &Visit, stack: &Stack) -> Markup {
+fn revisions(visit: &Visit, stack: &Stack) -> Html {
     if stack.revisions.is_empty() {
         return empty("None. Only deployments by swarmctl have revisions.");
     }
@@ -64,7 +64,7 @@ fn revisions(visit: &Visit, stack: &Stack) -> Markup {
 }
 
 /// Renders the cells that say who has made a revision, and what became of it.
-fn revision_cells(revision: &StackRevision) -> Markup {
+fn revision_cells(revision: &StackRevision) -> Html {
     let health = match revision.state() {
         State::RollingOut => Health(Severity::Busy, "rolling out"),
         State::Completed => Health(Severity::Good, "completed"),

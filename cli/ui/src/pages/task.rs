@@ -1,6 +1,6 @@
 //! One task: its state, addresses, usage, logs, and the spec that it was created with.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::{
     swarm::{TaskExplanation, TaskSummary, UsageSample},
     wire::{
@@ -83,7 +83,7 @@ fn title(task: &Task) -> String {
 }
 
 /// Renders the ID of a task, with links to its service and its node.
-fn identity(cluster: &ClusterState, task: &Task) -> Markup {
+fn identity(cluster: &ClusterState, task: &Task) -> Html {
     html! {
         p.facts {
             code { (task.id) }
@@ -119,7 +119,7 @@ impl TaskReport<'_> {
     }
 
     /// Renders what is wrong with the task, and then its times, process, usage and addresses.
-    fn state_card(&self, cluster: &ClusterState) -> Markup {
+    fn state_card(&self, cluster: &ClusterState) -> Html {
         let Self { task, status, .. } = self;
         let body = html! {
             @if let Some(explanation) = self.explanation {
@@ -144,7 +144,7 @@ impl TaskReport<'_> {
 
     /// Renders the exit code of a task that has ended, or else its process ID, which is 0 while unknown. The
     /// container ID follows, unless it only repeats the ID of the task.
-    fn process(&self) -> Markup {
+    fn process(&self) -> Html {
         let Some(RuntimeStatus::Container(container)) = &self.status.runtime_status else {
             return html! {};
         };
@@ -163,7 +163,7 @@ impl TaskReport<'_> {
     }
 
     /// Renders where the task can be reached: in its networks, and on its node.
-    fn addresses_and_ports(&self) -> Markup {
+    fn addresses_and_ports(&self) -> Html {
         let addresses = self.task.networks.iter().flat_map(|network| &network.addresses);
         let ports = self.status.port_status.iter().flat_map(|status| &status.ports);
 

@@ -1,7 +1,7 @@
 //! The local volumes of all nodes, their users, the copies that were left behind, and the volumes
 //! of CSI plugins.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::{
     swarm::{ListLocalVolumesResponse, LocalVolume},
     wire::{Volume, VolumeSpec},
@@ -57,7 +57,7 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
 }
 
 /// Renders one page of the matching local volumes, and the warnings that came with the list.
-fn local_volumes(visit: &Visit, listed: &ListLocalVolumesResponse) -> Markup {
+fn local_volumes(visit: &Visit, listed: &ListLocalVolumesResponse) -> Html {
     let matching = matching_local_volumes(visit, &listed.volumes);
     let (shown, pager) = visit.query.paged(&matching, ROWS_MAX);
 
@@ -103,7 +103,7 @@ fn matching_local_volumes<'v>(
 }
 
 /// Renders one page of the cluster volumes whose name matches the search.
-fn cluster_volumes(visit: &Visit, volumes: &[Volume]) -> Markup {
+fn cluster_volumes(visit: &Visit, volumes: &[Volume]) -> Html {
     let rows = volumes.iter().filter_map(|volume| {
         let spec = volume.spec.as_ref()?;
         Some(ClusterVolumeRow { volume, spec, name: &spec.annotations.as_ref()?.name })
@@ -115,7 +115,7 @@ fn cluster_volumes(visit: &Visit, volumes: &[Volume]) -> Markup {
 
 /// Renders a cluster volume as the cells under [`CLUSTER_HEADINGS`]. The last cell lists the nodes to which the CSI
 /// plugin makes the volume available, which CSI calls publishing.
-fn cluster_volume_cells(visit: &Visit, row: &ClusterVolumeRow<'_>) -> Markup {
+fn cluster_volume_cells(visit: &Visit, row: &ClusterVolumeRow<'_>) -> Html {
     let published = row.volume.publish_status.iter();
     let nodes = Vec::from_iter(published.map(|status| visit.cluster.node_name(&status.node_id)));
 

@@ -1,6 +1,6 @@
 //! The runs of a job, and the decisions about canaries and autoscaling.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use prost_types::Timestamp;
 use protocol::{
     swarm::{Decision, JobRun, JobRuns},
@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Renders how long ago a Unix time was. The API sends 0 for no time, which renders nothing.
-pub(crate) fn age_of(seconds: i64) -> Markup {
+pub(crate) fn age_of(seconds: i64) -> Html {
     if seconds == 0 {
         return html! {};
     }
@@ -21,7 +21,7 @@ pub(crate) fn age_of(seconds: i64) -> Markup {
 }
 
 /// Renders what the leader has done for a service by itself: its runs and its decisions.
-pub(crate) fn cards(ServiceDetails { service, http, .. }: &ServiceDetails) -> Markup {
+pub(crate) fn cards(ServiceDetails { service, http, .. }: &ServiceDetails) -> Html {
     let Some(status) = &service.workload else { return html! {} };
     let Some(spec) = &service.spec else { return html! {} };
 
@@ -32,7 +32,7 @@ pub(crate) fn cards(ServiceDetails { service, http, .. }: &ServiceDetails) -> Ma
 }
 
 /// Renders the next due times of a job, and its recent runs.
-fn runs_card(spec: &ServiceSpec, runs: &JobRuns) -> Markup {
+fn runs_card(spec: &ServiceSpec, runs: &JobRuns) -> Html {
     let rows = html! { @for run in runs.all() { (run_row(spec, run)) } };
     let body = html! {
         @if let Some(next) = spec.next_runs(runs.next_at) { p { "Next: " (next) } }
@@ -43,7 +43,7 @@ fn runs_card(spec: &ServiceSpec, runs: &JobRuns) -> Markup {
 
 /// Renders one run as a table row, with times in the zone of the schedule. A `JobRun` can also stand for one or
 /// more due times that were skipped or missed; such a row has no number and no duration.
-fn run_row(spec: &ServiceSpec, run: &JobRun) -> Markup {
+fn run_row(spec: &ServiceSpec, run: &JobRun) -> Html {
     let has_started = run.has_started();
     let has_ended = has_started && run.ended_at >= run.started_at;
     let has_several_due_times = run.due_until > run.due_at;
@@ -64,7 +64,7 @@ fn run_row(spec: &ServiceSpec, run: &JobRun) -> Markup {
 
 /// Renders the leader's decisions under the current measurements. Decisions about runs are left
 /// out, because runs have a card of their own.
-fn decisions_card(decisions: &[Decision], measurements: &[String]) -> Markup {
+fn decisions_card(decisions: &[Decision], measurements: &[String]) -> Html {
     let shown = Vec::from_iter(decisions.iter().filter(|decision| !decision.is_about_run()));
     if shown.is_empty() {
         return html! {};

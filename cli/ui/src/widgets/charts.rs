@@ -1,6 +1,6 @@
 //! Processor and memory of the last minutes.
 
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 use protocol::{
     swarm::{GetUsageResponse, UsageSample},
     usage::{SAMPLE_INTERVAL, SAMPLES_MAX},
@@ -46,7 +46,7 @@ impl UsageLimits {
 pub(crate) fn usage_charts(
     usage: Option<&Result<GetUsageResponse, Error>>,
     limits: UsageLimits,
-) -> Markup {
+) -> Html {
     let body = html! {
         @match usage {
             None => (empty("Waiting for the nodes.")),
@@ -120,7 +120,7 @@ impl Chart {
     }
 
     /// Renders the newest value, the peak and the scale, because the chart has no axis.
-    fn caption(&self) -> Markup {
+    fn caption(&self) -> Html {
         let with_unit = self.with_unit;
         html! {
             figcaption {
@@ -137,14 +137,14 @@ impl Chart {
     }
 }
 
-impl Render for Chart {
+impl ToHtml for Chart {
     /// Draws the values as a line, and fills the area between the line and the bottom.
-    fn render(&self) -> Markup {
+    fn append_html_to(&self, output: &mut Output) {
         let points = self.points();
         let oldest_x = SAMPLES_MAX.saturating_sub(self.values.len());
         let minutes = SAMPLE_INTERVAL.as_secs() * SAMPLES_MAX as u64 / 60;
 
-        html! {
+        output.push(html! {
             figure.chart {
                 (self.caption())
                 svg viewBox={ "0 0 " (NEWEST_X) " 100" } preserveAspectRatio="none"
@@ -155,7 +155,7 @@ impl Render for Chart {
                 }
                 div.muted { span { (minutes) " minutes ago" } span { "now" } }
             }
-        }
+        });
     }
 }
 
@@ -176,7 +176,7 @@ mod tests {
             with_unit: |value| value.to_string(),
         };
 
-        let drawn = chart.render().into_string();
+        let drawn = chart.to_html().into_string();
         assert!(drawn.contains(&format!(",{y:.1} ")), "{drawn}");
     }
 

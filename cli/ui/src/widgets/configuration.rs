@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, mem, slice};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::{swarm::NetworkSummary, wire::ServiceSpec};
 use serde_json::Value;
 use swarm_client::{
@@ -28,7 +28,7 @@ struct SettingValue<'s> {
 
 /// Renders all that a spec sets. The settings are found by a comparison with an empty spec, so new
 /// fields appear by themselves.
-pub(crate) fn configuration(spec: &ServiceSpec, networks: &[NetworkSummary]) -> Markup {
+pub(crate) fn configuration(spec: &ServiceSpec, networks: &[NetworkSummary]) -> Html {
     let mut spec = spec.clone();
     name_networks(&mut spec, networks);
 
@@ -115,7 +115,7 @@ fn label_values(
 
 /// Renders one row for each setting, with all its values. The number and the length of the values are limited, so
 /// that a huge spec cannot make a huge page.
-fn settings_table(values: &[SettingValue<'_>]) -> Markup {
+fn settings_table(values: &[SettingValue<'_>]) -> Html {
     let shown = &values[..values.len().min(VALUES_MAX)];
     let rows = html! {
         @for of_setting in shown.chunk_by(|one, other| one.setting == other.setting) {

@@ -1,6 +1,6 @@
 //! Tables of services, tasks and changes.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::{
     cluster_image,
     image::ImageReference,
@@ -21,7 +21,7 @@ const IMAGE_CHARS_MAX: usize = 60;
 const PORTS_MAX: usize = 3;
 
 /// On a narrow screen it scrolls, also by keyboard.
-pub(crate) fn table(headings: &[&str], rows: Markup) -> Markup {
+pub(crate) fn table(headings: &[&str], rows: Html) -> Html {
     html! {
         div.scroll tabindex="0" {
             table {
@@ -62,7 +62,7 @@ fn image_version(service: &ServiceSummary) -> String {
 }
 
 /// Renders a row for each service.
-pub(crate) fn service_table(services: &[&ServiceSummary], verdicts: &ServiceVerdicts) -> Markup {
+pub(crate) fn service_table(services: &[&ServiceSummary], verdicts: &ServiceVerdicts) -> Html {
     let rows = html! {
         @for service in services {
             @let verdict = verdicts.of(service);
@@ -84,7 +84,7 @@ pub(crate) fn service_table(services: &[&ServiceSummary], verdicts: &ServiceVerd
 }
 
 /// Renders a row for each task, with its newest usage where that is known.
-pub(crate) fn task_table(tasks: &[TaskSummary], usage: Option<&GetUsageResponse>) -> Markup {
+pub(crate) fn task_table(tasks: &[TaskSummary], usage: Option<&GetUsageResponse>) -> Html {
     if tasks.is_empty() {
         return empty("No tasks.");
     }
@@ -113,7 +113,7 @@ pub(crate) fn task_table(tasks: &[TaskSummary], usage: Option<&GetUsageResponse>
 }
 
 /// Renders the name of a task, which leads to its page if the task belongs to a service.
-fn task_link(task: &TaskSummary) -> Markup {
+fn task_link(task: &TaskSummary) -> Html {
     let address = if task.service.is_empty() { None } else { Some(path("tasks", &task.id)) };
     html! { a href=[address] title=(task.id) { (task.name) } }
 }
@@ -130,7 +130,7 @@ pub(crate) fn spec_changes(before: &ServiceSpec, after: &ServiceSpec) -> Vec<Fie
     diff(&before, &after).into_iter().map(FieldDiff::redacted).collect()
 }
 
-pub(crate) fn change_table(changes: &[FieldDiff]) -> Markup {
+pub(crate) fn change_table(changes: &[FieldDiff]) -> Html {
     if changes.is_empty() {
         return empty("The spec does not change.");
     }

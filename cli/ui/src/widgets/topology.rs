@@ -1,6 +1,6 @@
 //! A picture of services between their published ports and their networks.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::swarm::{NetworkSummary, ServiceSummary};
 use swarm_client::{
     attention::{ServiceVerdicts, Verdict},
@@ -25,7 +25,7 @@ pub(crate) fn topology(
     services: &[&ServiceSummary],
     all_networks: &[NetworkSummary],
     verdicts: &ServiceVerdicts,
-) -> Markup {
+) -> Html {
     // In the order of their first services, so that few lines cross.
     let mut networks: Vec<&NetworkSummary> = Vec::new();
     for id in services.iter().flat_map(|service| &service.network_ids) {
@@ -64,7 +64,7 @@ fn service_row(
     y: usize,
     networks: &[&NetworkSummary],
     rows: usize,
-) -> Markup {
+) -> Html {
     let joined = networks.iter().enumerate().filter(|(_, it)| service.network_ids.contains(&it.id));
     let names = Vec::from_iter(joined.clone().map(|(_, network)| &*network.name)).join(", ");
     let published = Vec::from_iter(service.ports.iter().map(port)).join(", ");
@@ -83,12 +83,12 @@ fn service_row(
     }
 }
 
-fn edge((x1, y1): (usize, usize), (x2, y2): (usize, usize)) -> Markup {
+fn edge((x1, y1): (usize, usize), (x2, y2): (usize, usize)) -> Html {
     let bend = x1.midpoint(x2);
     html! { path d=(format!("M{x1} {y1}C{bend} {y1} {bend} {y2} {x2} {y2}")) {} }
 }
 
-fn labelled_box(x: usize, y: usize, name: &str, detail: &str) -> Markup {
+fn labelled_box(x: usize, y: usize, name: &str, detail: &str) -> Html {
     html! {
         rect x=(x) y=(y - 23) width=(WIDTH) height="46" rx="8" {}
         text x=(x + 12) y=(y - 3) { (shortened(name, 24)) }

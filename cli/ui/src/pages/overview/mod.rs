@@ -5,7 +5,7 @@ mod sites;
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use prost_types::Timestamp;
 use protocol::swarm::ServiceSummary;
 use swarm_client::{
@@ -54,7 +54,7 @@ pub(crate) async fn render(Visit { cluster, query, feeds, .. }: Visit) -> Result
     Ok(Content { title: "Overview".to_owned(), body })
 }
 
-fn totals(cluster: &ClusterState, verdicts: &ServiceVerdicts) -> Markup {
+fn totals(cluster: &ClusterState, verdicts: &ServiceVerdicts) -> Html {
     let (services, nodes) = (&cluster.summary.services, &cluster.summary.nodes);
     let tasks = |of: fn(&ServiceSummary) -> u64| {
         services.iter().filter(|it| !it.is_job).map(of).fold(0, u64::saturating_add) as usize
@@ -96,7 +96,7 @@ fn totals(cluster: &ClusterState, verdicts: &ServiceVerdicts) -> Markup {
 }
 
 /// Renders the state of backups. The program that stores one sets the time from which the next is overdue.
-fn backups(due_at: i64) -> Markup {
+fn backups(due_at: i64) -> Html {
     let now = time::now();
     let due = human::relative(&Timestamp { seconds: due_at, nanos: 0 }, &now);
 
@@ -110,7 +110,7 @@ fn backups(due_at: i64) -> Markup {
     html! { div.card #backups { "Backups" strong { (state) } span.muted { (detail) } } }
 }
 
-fn stacks(services: &[&ServiceSummary], verdicts: &ServiceVerdicts) -> Markup {
+fn stacks(services: &[&ServiceSummary], verdicts: &ServiceVerdicts) -> Html {
     let mut stacks = BTreeMap::<&str, (Verdict<'_>, u64)>::new();
     for service in services.iter().filter(|service| !service.stack.is_empty()) {
         let verdict = verdicts.of(service);

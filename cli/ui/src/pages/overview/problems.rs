@@ -1,6 +1,6 @@
 //! The list of what needs attention.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::swarm::{Problem, ProblemSubject, problem_subject::Kind};
 use swarm_client::attention::{self, needs_attention};
 
@@ -13,7 +13,7 @@ use crate::{
 const SHOWN_MAX: usize = 20;
 
 /// Renders the problems and the advice. An empty list is shown as good news only if a leader has confirmed it.
-pub(super) fn render(KnownProblems { list, is_confirmed }: KnownProblems) -> Markup {
+pub(super) fn render(KnownProblems { list, is_confirmed }: KnownProblems) -> Html {
     let (problems, advice): (Vec<_>, Vec<_>) = list.problems.into_iter().partition(needs_attention);
 
     html! {
@@ -26,14 +26,14 @@ pub(super) fn render(KnownProblems { list, is_confirmed }: KnownProblems) -> Mar
     }
 }
 
-fn entries(problems: &[Problem]) -> Markup {
+fn entries(problems: &[Problem]) -> Html {
     html! {
         ul.problems { @for problem in problems.iter().take(SHOWN_MAX) { (entry(problem)) } }
         (more(problems.len(), SHOWN_MAX))
     }
 }
 
-fn entry(problem: &Problem) -> Markup {
+fn entry(problem: &Problem) -> Html {
     let severity = attention::health_of(problem.severity());
     let effects = attention::effects_text(problem);
 
@@ -51,7 +51,7 @@ fn entry(problem: &Problem) -> Markup {
 }
 
 /// Renders the object that has a problem, with a link to its page.
-fn object(subject: &ProblemSubject) -> Markup {
+fn object(subject: &ProblemSubject) -> Html {
     let ProblemSubject { id, name, .. } = subject;
 
     match subject.kind() {

@@ -1,6 +1,6 @@
 //! The addresses at which visitors reach the services.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use protocol::swarm::{HttpOverview, HttpRouteStatus};
 
 use crate::widgets::{card, link, more, short};
@@ -8,7 +8,7 @@ use crate::widgets::{card, link, more, short};
 const SITES_MAX: usize = 12;
 
 /// Renders nothing without routes.
-pub(super) fn render(http: &HttpOverview) -> Markup {
+pub(super) fn render(http: &HttpOverview) -> Html {
     let list = html! {
         ul.sites {
             @for route in http.routes.iter().take(SITES_MAX) {
@@ -21,7 +21,7 @@ pub(super) fn render(http: &HttpOverview) -> Markup {
 }
 
 /// Renders the URL of a route as a link, unless its host is a wildcard.
-fn address(route: &HttpRouteStatus) -> Markup {
+fn address(route: &HttpRouteStatus) -> Html {
     let url = &route.url;
     let is_of_web = url.starts_with("https://") || url.starts_with("http://");
 
