@@ -92,6 +92,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The delay before an operation is repeated on an engine that did not answer.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// How many descriptors a walk through folders holds. A container decides how deep its folders are.
+const OPEN_FOLDERS_MAX: usize = 10;
+
 /// Settings of the executor.
 #[derive(Clone, Debug)]
 pub struct Config {

@@ -3,7 +3,7 @@
 
 use std::{
     io::{self, Read},
-    os::unix::fs::{MetadataExt, lchown},
+    os::unix::fs::lchown,
     path::{Path, PathBuf},
 };
 
@@ -12,11 +12,11 @@ use bollard::{Docker, query_parameters::DownloadFromContainerOptionsBuilder};
 use futures_util::{StreamExt, TryStreamExt};
 use node_task_inputs::payloads::{PayloadFile, PayloadReference};
 use protocol::project_path::FILE_NAME;
-use walkdir::WalkDir;
+use walkdir::{WalkDir, os::unix::MetadataExt};
 
 use super::TaskContainer;
 use crate::{
-    CALL_TIMEOUT,
+    CALL_TIMEOUT, OPEN_FOLDERS_MAX,
     mounts::packed_files,
     observed_container::ObservedContainer,
     plan::ContainerPlan,
@@ -126,7 +126,7 @@ impl TaskContainer {
 
 /// Returns the files and folders at and below a path that not all users may read.
 fn private_entries(top: &Path) -> Vec<PathBuf> {
-    let entries = WalkDir::new(top).into_iter().flatten();
+    let entries = WalkDir::new(top).max_open(OPEN_FOLDERS_MAX).into_iter().flatten();
     let private =
         entries.filter(|entry| entry.metadata().is_ok_and(|found| found.mode() & READ_BY_ALL == 0));
     private.map(walkdir::DirEntry::into_path).collect()

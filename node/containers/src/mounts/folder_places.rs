@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use walkdir::{DirEntry, WalkDir};
 
 use super::used_folders::boot_of_temporary_path;
+use crate::OPEN_FOLDERS_MAX;
 
 /// The name of the record in its folder.
 const FILE: &str = "folder-places.json";
@@ -55,7 +56,8 @@ impl FolderFacts {
 /// task has created its mount. What this daemon may not read belongs to the user of a container, and so counts.
 fn has_files(folder: &Path) -> bool {
     let may_count = |entry: &DirEntry| may_be_data(entry.file_name(), entry.file_type().is_dir());
-    let entries = WalkDir::new(folder).min_depth(1).into_iter().filter_entry(may_count);
+    let entries = WalkDir::new(folder).min_depth(1).max_open(OPEN_FOLDERS_MAX);
+    let entries = entries.into_iter().filter_entry(may_count);
 
     entries.enumerate().any(|(position, entry)| {
         position >= EMPTY_FOLDERS_MAX || !entry.is_ok_and(|entry| entry.file_type().is_dir())

@@ -31,7 +31,7 @@ use super::{
     merge::{FoundEntry, NodeFiles, as_path, to_bytes},
     open_files::OpenFiles,
 };
-use crate::engine::confinement::HostOwner;
+use crate::{OPEN_FOLDERS_MAX, engine::confinement::HostOwner};
 
 /// The name of a file until it is complete. It is in the folder of the file, to get that folder's SELinux label.
 const UNFINISHED_NAME: &str = ".swarm-unfinished";
@@ -263,7 +263,7 @@ impl NodeFiles for VolumeFiles {
         let top = path_of(&handle);
 
         let mut paths = Vec::new();
-        for inner in WalkDir::new(&top).min_depth(1) {
+        for inner in WalkDir::new(&top).min_depth(1).max_open(OPEN_FOLDERS_MAX) {
             let inner = inner?.into_path();
             paths.push(to_bytes(&as_path(folder).join(inner.strip_prefix(&top).unwrap_or(&inner))));
         }

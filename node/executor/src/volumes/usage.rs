@@ -3,7 +3,6 @@
 use std::{
     collections::BTreeSet,
     io,
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -15,7 +14,10 @@ use tokio::{
     sync::Semaphore,
     time::{Instant, timeout},
 };
-use walkdir::WalkDir;
+use walkdir::{WalkDir, os::unix::MetadataExt};
+
+/// How many descriptors one walk holds. A container decides how deep its folders are.
+const OPEN_FOLDERS_MAX: usize = 10;
 
 /// How long a node reads folders for one listing. What is not read by then is reported as partial.
 const READING_TIME: Duration = Duration::from_secs(3);
@@ -96,7 +98,8 @@ fn measure(folder: &Path, deadline: Instant) -> Option<VolumeUsage> {
     let mut last_write = None;
     let mut hard_linked_inodes = BTreeSet::new();
     // The folder itself is skipped, or a volume that was recreated empty would look recently used.
-    for entry in WalkDir::new(folder).min_depth(1).same_file_system(true) {
+    let entries = WalkDir::new(folder).min_depth(1).same_file_system(true);
+    for entry in entries.max_open(OPEN_FOLDERS_MAX) {
         if Instant::now() >= deadline {
             usage.is_partial = true;
             break;
