@@ -80,6 +80,7 @@ const TOKENS: &[&str] = &[
     "\u{feff}",
     "\u{1b}",
     "\u{85}",
+    "\u{ffff}",
     "---\n",
     "null",
 ];

@@ -58,7 +58,12 @@ fn string(text: &str) -> String {
         match one {
             '"' | '\\' => quoted.extend(['\\', one]),
             '\n' => quoted.push_str("\\n"),
-            _ if one.is_control() || matches!(one, '\u{2028}' | '\u{2029}' | '\u{feff}') => {
+            _ if one.is_control()
+                || matches!(
+                    one,
+                    '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}'
+                ) =>
+            {
                 let _ = write!(quoted, "\\u{:04x}", u32::from(one));
             }
             _ => quoted.push(one),
