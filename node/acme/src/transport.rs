@@ -108,7 +108,7 @@ pub(crate) async fn account_builder(account: &AcmeAccount) -> Result<AccountBuil
 
     let tls = tls_config(&account.roots).await?;
     let client = reqwest::Client::builder()
-        .use_preconfigured_tls(tls)
+        .tls_backend_preconfigured(tls)
         .https_only(true)
         .timeout(CALL_TIMEOUT)
         .build()

@@ -72,7 +72,7 @@ async fn client() -> Result<Client, WebhookError> {
         .with_no_client_auth();
 
     // A redirect would turn a POST into a GET, whose success delivers nothing.
-    let builder = Client::builder().use_preconfigured_tls(tls).redirect(Policy::none());
+    let builder = Client::builder().tls_backend_preconfigured(tls).redirect(Policy::none());
     let built = builder.user_agent(USER_AGENT).timeout(CALL_TIMEOUT).build();
     built.map_err(|error| unusable(error_chain(&error)))
 }

@@ -40,5 +40,7 @@ pub(crate) fn decrypt(file: impl Read, passphrase: &Passphrase) -> Result<impl R
         | DecryptError::InvalidHeader
         | DecryptError::NoMatchingKeys
         | DecryptError::UnknownFormat => Error::NoBackup,
+        // Later releases of the library may add errors.
+        other => damaged(other),
     })
 }

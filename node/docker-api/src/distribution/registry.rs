@@ -180,7 +180,7 @@ impl Registry {
         let tls = client_config(&settings.certificate_folder(authority), insecure_host)
             .map_err(failed)?;
         let mut client = Client::builder()
-            .use_preconfigured_tls(tls)
+            .tls_backend_preconfigured(tls)
             // `send_as` follows redirections itself, to keep the login from other hosts.
             .redirect(reqwest::redirect::Policy::none())
             .user_agent(concat!("swarmd/", env!("CARGO_PKG_VERSION")));

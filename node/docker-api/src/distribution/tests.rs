@@ -174,7 +174,7 @@ impl TlsCase {
         let insecure_host = self.is_insecure.then(|| address.ip().to_string());
         let tls = client_config(folder.path(), insecure_host).unwrap();
         let client =
-            reqwest::Client::builder().use_preconfigured_tls(tls).no_proxy().build().unwrap();
+            reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy().build().unwrap();
         client.get(format!("https://{address}")).send().await
     }
 }

@@ -1,19 +1,20 @@
 //! Encrypts the parts of a key file with the unlock key, by the algorithms of SwarmKit.
 
-use crypto_secretbox::{AeadCore, KeyInit, XSalsa20Poly1305, aead::Aead};
+use crypto_secretbox::{KeyInit, XSalsa20Poly1305, aead::Aead};
 use pkcs8::{
-    EncryptedPrivateKeyInfo,
-    der::Encode,
+    EncryptedPrivateKeyInfoRef,
+    der::{Encode, asn1::OctetStringRef},
     pkcs5::{
         EncryptionScheme,
-        pbes2::{self, Pbkdf2Params, Pbkdf2Prf},
+        pbes2::{self, Pbkdf2Params, Pbkdf2Prf, Salt},
     },
 };
 use protocol::{
+    random::os_random,
     unlock_key::UnlockKey,
     wire::{MaybeEncryptedRecord, maybe_encrypted_record::Algorithm},
 };
-use rand::{Rng, rngs::OsRng};
+use rand::RngExt;
 
 use super::KeyFileError;
 
@@ -22,13 +23,18 @@ const ITERATIONS: u32 = 2048;
 
 /// Encrypts a PKCS#8 key with PBES2.
 pub(super) fn seal_private_key(key: &[u8], unlock_key: &UnlockKey) -> Vec<u8> {
-    let (salt, iv): ([u8; 8], [u8; 16]) = OsRng.r#gen();
+    let salt: [u8; 8] = os_random().random();
+    let salt = Salt::new(salt).expect("the salt is short");
+    let iv: [u8; 16] = os_random().random();
+
     let prf = Pbkdf2Prf::HmacWithSha1;
-    let kdf = Pbkdf2Params { salt: &salt, iteration_count: ITERATIONS, key_length: None, prf };
-    let encryption = pbes2::EncryptionScheme::Aes256Cbc { iv: &iv };
+    let kdf = Pbkdf2Params { salt, iteration_count: ITERATIONS, key_length: None, prf };
+    let encryption = pbes2::EncryptionScheme::Aes256Cbc { iv };
     let scheme = EncryptionScheme::from(pbes2::Parameters { kdf: kdf.into(), encryption });
     let sealed = scheme.encrypt(unlock_key.0, key).expect("the parameters are valid");
-    let info = EncryptedPrivateKeyInfo { encryption_algorithm: scheme, encrypted_data: &sealed };
+
+    let encrypted_data = OctetStringRef::new(&sealed).expect("a key is short");
+    let info = EncryptedPrivateKeyInfoRef { encryption_algorithm: scheme, encrypted_data };
     info.to_der().expect("a key is short")
 }
 
@@ -36,7 +42,7 @@ pub(super) fn open_private_key(
     sealed: &[u8],
     unlock_key: &UnlockKey,
 ) -> Result<Vec<u8>, KeyFileError> {
-    let info = EncryptedPrivateKeyInfo::try_from(sealed).map_err(|_| KeyFileError::Kind)?;
+    let info = EncryptedPrivateKeyInfoRef::try_from(sealed).map_err(|_| KeyFileError::Kind)?;
     let key = info.decrypt(unlock_key.0).map_err(|_| KeyFileError::Locked)?;
     Ok(key.as_bytes().to_vec())
 }
@@ -46,8 +52,9 @@ pub(super) fn seal_record(data: &[u8], unlock_key: Option<&UnlockKey>) -> MaybeE
     let Some(UnlockKey(key)) = unlock_key else {
         return MaybeEncryptedRecord { data: data.to_vec().into(), ..Default::default() };
     };
-    let nonce = XSalsa20Poly1305::generate_nonce(OsRng);
-    let data = XSalsa20Poly1305::new(key.into()).encrypt(&nonce, data).expect("a key is short");
+    let nonce: [u8; 24] = os_random().random();
+    let data =
+        XSalsa20Poly1305::new(key.into()).encrypt(&nonce.into(), data).expect("a key is short");
     let algorithm = Algorithm::SecretboxSalsa20Poly1305.into();
     MaybeEncryptedRecord { algorithm, data: data.into(), nonce: nonce.to_vec().into() }
 }
