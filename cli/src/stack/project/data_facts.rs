@@ -133,8 +133,7 @@ impl LocalData {
             let here = Path::new(&self.origin.folder).join(key);
             let original = Path::new(&place.path);
 
-            let leads_to_original = here.canonicalize().is_ok_and(|resolved| resolved == original);
-            if !leads_to_original && copied_folder::has_data_of(&here, original) {
+            if !are_same_files(&here, original) && copied_folder::has_data_of(&here, original) {
                 return Err(Error::Failed(describe_copy(key, place, &used_folder)));
             }
         }
@@ -181,6 +180,11 @@ impl LocalData {
             ..Default::default()
         }
     }
+}
+
+/// Whether two paths lead to the same folder or file. A recorded path may have become a link since it was deployed.
+fn are_same_files(one: &Path, other: &Path) -> bool {
+    one.canonicalize().is_ok_and(|target| other.canonicalize().ok() == Some(target))
 }
 
 /// Says how to choose between this folder's copy of `key`, and its recorded `place` in `used_folder`.
@@ -237,5 +241,26 @@ mod tests {
         fs::write(folder.path().join("compose.yaml"), "").unwrap();
 
         assert!(advice().contains("run `up` in"), "{}", advice());
+    }
+
+    #[test]
+    fn recorded_path_that_has_become_a_link_is_no_copy_of_itself() {
+        let folder = tempfile::tempdir().unwrap();
+        let link = folder.path().join("data");
+        let disk = folder.path().join("disk");
+        fs::create_dir(&disk).unwrap();
+        fs::write(disk.join("table"), "rows").unwrap();
+        std::os::unix::fs::symlink(&disk, &link).unwrap();
+
+        let place = MountPlace { path: link.display().to_string(), ..Default::default() };
+        let local = LocalData {
+            origin: origin::of_folder(folder.path()),
+            node_id: None,
+            places: [("./data".to_owned(), place)].into(),
+            read_paths: Vec::new(),
+            covered_paths: Vec::new(),
+        };
+
+        assert!(local.check_not_copied(&[]).is_ok());
     }
 }
