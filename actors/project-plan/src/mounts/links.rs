@@ -1,7 +1,7 @@
-//! Lets data follow a symbolic link in its project folder, as when `./data` is pointed at a restored folder.
+//! Lets data follow a symbolic link that the compose files name, as when `./data` or `../live` is pointed at a restored folder.
 //!
 //! A place has its path without links, because a link such as `current` may later lead to another release. So only a link that
-//! has changed within the very same project folder chooses other data.
+//! has changed for the very same project folder chooses other data.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -11,9 +11,45 @@ use protocol::{
     swarm::{MountPlace, MountSource, ProjectCheckout, ProjectRecord, mount_source::Kind},
     wire::ServiceSpec,
 };
+use rollout::plan::run_data::path_of_key;
 
-use super::moves::local_places;
+use super::{moves::local_places, sources::key_in_folder};
 use crate::moved_paths::follow_moves;
+
+/// What a checkout has for a key.
+struct LocalSource<'c> {
+    /// The absolute path, with its links.
+    path: &'c Path,
+    found: &'c MountSource,
+    is_behind_link: bool,
+}
+
+impl LocalSource<'_> {
+    fn leads_to(&self, place: &MountPlace) -> bool {
+        Path::new(&self.found.resolved_path) == Path::new(&place.path)
+    }
+}
+
+/// Returns the sources of a checkout by their keys. Absolute keys are left out, because they are mounted with their links.
+fn sources_by_key(checkout: &ProjectCheckout) -> BTreeMap<String, LocalSource<'_>> {
+    let real_folder = checkout.origin.as_ref().map_or(&checkout.folder, |origin| &origin.folder);
+
+    let mut sources = BTreeMap::new();
+    for (path, found) in &checkout.sources {
+        let key = key_in_folder(path, Some(found), Path::new(&checkout.folder));
+        if key.starts_with('/') {
+            continue;
+        }
+
+        // A link to the project folder itself, such as `current`, does not count.
+        let path = Path::new(path);
+        let resolved = Path::new(&found.resolved_path);
+        let in_real_folder = path_of_key(&key, Path::new(real_folder));
+        let is_behind_link = resolved != path && in_real_folder.as_deref() != Some(resolved);
+        sources.insert(key, LocalSource { path, found, is_behind_link });
+    }
+    sources
+}
 
 /// A key whose link now leads to another path.
 pub(super) struct ChangedLink {
@@ -24,17 +60,21 @@ pub(super) struct ChangedLink {
 
 impl ChangedLink {
     /// Returns `None` unless the link to a place has changed.
-    fn of(key: &str, place: &MountPlace, checkout: &ProjectCheckout) -> Option<Self> {
+    fn of(
+        key: &str,
+        place: &MountPlace,
+        source: &LocalSource<'_>,
+        checkout: &ProjectCheckout,
+    ) -> Option<Self> {
         let identity = &checkout.origin.as_ref()?.folder_identity;
-        let source = source_of(key, checkout)?;
 
         let has_changed = place.is_linked_from(identity)
-            && !leads_to(source, place)
+            && !source.leads_to(place)
             && !injected_bug!(ChangedLinkIgnored);
         has_changed.then(|| Self {
             key: key.to_owned(),
             earlier: place.path.clone(),
-            present: source.resolved_path.clone(),
+            present: source.found.resolved_path.clone(),
         })
     }
 
@@ -51,7 +91,7 @@ pub(super) fn follow_links(
     record: &mut ProjectRecord,
     checkout: &ProjectCheckout,
 ) -> Vec<ChangedLink> {
-    follow_chosen_links(record, checkout, |_, source| !source.lacks_files())
+    follow_chosen_links(record, checkout, |source| !source.found.lacks_files())
 }
 
 /// Lets the `wanted` services follow the links that now lead to empty folders. The data has not moved there, so the plan of
@@ -64,26 +104,24 @@ pub(crate) fn follow_links_to_empty_folders(
     checkout: &ProjectCheckout,
     wanted: &[&ServiceSpec],
 ) -> Vec<Finding> {
-    let folder = Path::new(checkout.origin.as_ref().map_or("", |origin| origin.folder.as_str()));
-    let is_chosen = |key: &str, source: &MountSource| {
-        let is_gone =
-            source.kind() == Kind::Absent && Path::new(&source.resolved_path) == folder.join(key);
-        let path = Path::new(&checkout.folder).join(key);
+    let is_chosen = |source: &LocalSource<'_>| {
+        let is_gone = source.found.kind() == Kind::Absent && !source.is_behind_link;
         let mut mounts = wanted.iter().flat_map(|spec| spec.bind_mounts());
 
-        !is_gone && mounts.any(|mount| !mount.readonly && Path::new(&mount.source) == path)
+        !is_gone && mounts.any(|mount| !mount.readonly && Path::new(&mount.source) == source.path)
     };
 
     follow_chosen_links(record, checkout, is_chosen).iter().map(ChangedLink::finding).collect()
 }
 
-/// Gives the places behind changed links their new paths, also the places inside them. `is_chosen` gets the key and the
-/// source of each link. Returns the followed links.
+/// Gives the places behind changed links their new paths, also the places inside them. `is_chosen` gets the source of each
+/// link. Returns the followed links.
 fn follow_chosen_links(
     record: &mut ProjectRecord,
     checkout: &ProjectCheckout,
-    is_chosen: impl Fn(&str, &MountSource) -> bool,
+    is_chosen: impl Fn(&LocalSource<'_>) -> bool,
 ) -> Vec<ChangedLink> {
+    let sources = sources_by_key(checkout);
     let mut changed = Vec::<ChangedLink>::new();
 
     // The keys are sorted, so an outer folder comes first.
@@ -94,8 +132,9 @@ fn follow_chosen_links(
             let moves = BTreeMap::from([(outer.earlier.clone(), outer.present.clone())]);
             follow_moves(&mut place.path, &moves);
         }
-        if let Some(link) = ChangedLink::of(key, place, checkout)
-            && source_of(key, checkout).is_some_and(|source| is_chosen(key, source))
+        if let Some(source) = sources.get(key)
+            && let Some(link) = ChangedLink::of(key, place, source, checkout)
+            && is_chosen(source)
         {
             place.path.clone_from(&link.present);
             changed.push(link);
@@ -112,30 +151,19 @@ fn follow_chosen_links(
 /// Records in the places to which this checkout leads whether it does so through a link.
 pub(super) fn record_links(record: &mut ProjectRecord, checkout: &ProjectCheckout) {
     let Some(origin) = &checkout.origin else { return };
+    let sources = sources_by_key(checkout);
 
     for (key, place) in local_places(record, checkout) {
-        if !source_of(key, checkout).is_some_and(|source| leads_to(source, place)) {
+        let Some(source) = sources.get(key).filter(|source| source.leads_to(place)) else {
             continue;
-        }
+        };
 
-        if place.project_folder(key).as_ref() == Some(&origin.folder) {
-            place.link_folder_identity.clear();
-        } else {
+        if source.is_behind_link {
             place.link_folder_identity.clone_from(&origin.folder_identity);
+        } else {
+            place.link_folder_identity.clear();
         }
     }
-}
-
-/// Returns what a checkout has for a key inside its project folder, if any of its services mounts that key.
-fn source_of<'c>(key: &str, checkout: &'c ProjectCheckout) -> Option<&'c MountSource> {
-    let wanted = Path::new(&checkout.folder).join(key.strip_prefix("./")?);
-    let found = checkout.sources.iter().find(|(path, _)| Path::new(path) == wanted);
-
-    found.map(|(_, source)| source)
-}
-
-fn leads_to(source: &MountSource, place: &MountPlace) -> bool {
-    Path::new(&source.resolved_path) == Path::new(&place.path)
 }
 
 #[cfg(test)]
@@ -197,5 +225,36 @@ mod tests {
     #[test]
     fn data_does_not_follow_the_link_of_another_checkout() {
         assert_eq!(paths_after(&checkout("second", "/mnt/scratch", false))[0], "/mnt/live");
+    }
+
+    /// Returns the path of a key for `/srv/live`, which leads to `first` and then to `/mnt/restored`.
+    fn path_of_outer_key(key: &str, first: &str) -> String {
+        let leading_to = |target: &str| {
+            let mut checkout = checkout("first", target, false);
+            let (_, mut source) = checkout.sources.pop_first().unwrap();
+            source.written_path = Some(key.into());
+            checkout.sources.insert("/srv/live".into(), source);
+            checkout
+        };
+        let place = MountPlace { node_id: "n1".into(), path: first.into(), ..Default::default() };
+        let mut record =
+            ProjectRecord { places: [(key.into(), place)].into(), ..Default::default() };
+        record_links(&mut record, &leading_to(first));
+
+        follow_links(&mut record, &leading_to("/mnt/restored"));
+
+        record.places[key].path.clone()
+    }
+
+    #[test]
+    fn data_follows_a_link_outside_the_project_folder() {
+        for key in ["../live", "~/live"] {
+            assert_eq!(path_of_outer_key(key, "/mnt/live"), "/mnt/restored");
+        }
+    }
+
+    #[test]
+    fn folder_outside_the_project_folder_does_not_count_as_a_link() {
+        assert_eq!(path_of_outer_key("../live", "/srv/live"), "/srv/live");
     }
 }

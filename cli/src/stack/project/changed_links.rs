@@ -3,7 +3,10 @@
 //! A container mounts the target without links, so another target needs a new container. These commands promise to keep the
 //! container and its own files.
 
-use std::path::{Path, PathBuf};
+use std::{
+    env,
+    path::{Path, PathBuf},
+};
 
 use compose::lacks_files;
 use protocol::{swarm::CommandRequest, wire::Service};
@@ -86,7 +89,11 @@ async fn changed_links(
             continue;
         }
 
-        if let Some(target) = other_target(&folder.join(key), Path::new(&place.path)) {
+        let link = match key.strip_prefix("~/") {
+            Some(inner) => env::home_dir().unwrap_or_default().join(inner),
+            None => folder.join(key),
+        };
+        if let Some(target) = other_target(&link, Path::new(&place.path)) {
             let refusal = format!(
                 "nothing was changed, because {key} now leads to {}, and its services still have \
                  {}: to replace their containers by ones with the new target, run `{}` in {}",

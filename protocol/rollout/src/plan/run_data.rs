@@ -87,7 +87,7 @@ impl<'p> RecordedSource<'p> {
 }
 
 /// Returns the path that a relative key such as `../shared` has in a project folder.
-fn path_of_key(key: &str, folder: &Path) -> Option<PathBuf> {
+pub fn path_of_key(key: &str, folder: &Path) -> Option<PathBuf> {
     if !key.starts_with('.') {
         return None;
     }
