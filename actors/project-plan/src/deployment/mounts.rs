@@ -55,6 +55,7 @@ pub(super) fn replace_bind_mounts(
         sources: &checkout.sources,
         found_paths: &checkout.found_paths,
         unused_data_paths: &checkout.unused_data_paths,
+        cloned_folders: &checkout.cloned_folders,
         unselected: specs(&request.unselected_services).collect(),
     };
 

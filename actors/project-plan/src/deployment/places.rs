@@ -50,11 +50,12 @@ pub(super) fn plan(
     changes.findings.extend(follow_links_to_empty_folders(&mut after_moves, &checkout, &wanted));
 
     // With `--reset-mounts`, the user asks to forget all earlier decisions.
-    let base_record =
+    let mut base_record =
         if request.resets_places { ProjectRecord::default() } else { after_moves.clone() };
-    keys.check_no_foreign_data(&wanted, &base_record)?;
+    let foreign_places = keys.take_foreign_places(&wanted, &mut base_record)?;
     let mut record =
         replace_bind_mounts(request, &checkout, project, tasks, base_record, preparation)?;
+    record.places.extend(foreign_places);
 
     record_checked_places(&mut record, &after_moves, &folder_states(request));
     check_paths(request, &checkout, &mut record, &mut changes)

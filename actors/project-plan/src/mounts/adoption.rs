@@ -228,9 +228,16 @@ impl MountPlanner<'_> {
             read.r#type() == Type::Bind && Path::new(&read.source).starts_with(&path)
         };
 
-        let mut deployed = self.cluster.deployed.values();
-        let reader =
-            deployed.find(|service| service.is_pinned && service.mounts.iter().any(is_within))?;
+        // Unrelated compose files on this machine may only call their folder the same. The client looks at no other node.
+        let is_of_unrelated_folder =
+            self.project.found_paths.keys().any(|read| Path::new(read).starts_with(&path))
+                && !self.is_source_of(mount, &path.display().to_string())
+                && !self.project.cloned_folders.contains(folder);
+
+        let (_, reader) = self.cluster.deployed.iter().find(|(name, service)| {
+            let is_related = !is_of_unrelated_folder || self.sources.services.contains(*name);
+            is_related && service.is_pinned && service.mounts.iter().any(is_within)
+        })?;
         Some(place_at(reader.node_id.as_deref()?, &path))
     }
 

@@ -1,13 +1,13 @@
 //! Keeps a key such as `./data` from leading a service to the data of another one, when compose files in several folders
 //! deploy a project.
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use protocol::{
     swarm::{DataUse, MountPlace, MountSource, PreparationRefusal, ProjectCheckout, ProjectRecord},
     wire::{Mount, ServiceSpec},
 };
-use rollout::plan::data::program_of;
+use rollout::plan::{data::program_of, run_data::path_of_key};
 
 use super::sources::key_in_folder;
 use crate::{DeployedProject, deployed::spec_of};
@@ -93,41 +93,56 @@ impl<'f> MountKeys<'f> {
         Some(&renamed.key)
     }
 
-    /// Fails if a `wanted` service would write to the data of unrelated compose files in another folder, only because both
-    /// call their folders the same.
-    pub(crate) fn check_no_foreign_data(
+    /// Takes the places of unrelated compose files out of a record, and returns them. A plan with that record gives the
+    /// services the files of their own folder.
+    ///
+    /// Fails if a `wanted` service would still get such a place, only because both call their folders the same. A key has one
+    /// place, so it cannot have a second writer, and a reader without files would keep the deployed ones.
+    pub(crate) fn take_foreign_places(
         &self,
         wanted: &[&ServiceSpec],
-        record: &ProjectRecord,
-    ) -> Result<(), PreparationRefusal> {
-        for keyed in self.mounts.iter().filter(|keyed| !keyed.mount.readonly) {
-            let Some(place) = record.places.get(&keyed.key) else { continue };
-            let Some(owner) = self.foreign_owner(keyed, place) else { continue };
+        record: &mut ProjectRecord,
+    ) -> Result<BTreeMap<String, MountPlace>, PreparationRefusal> {
+        let mut foreign = BTreeMap::new();
 
-            let service = keyed.spec.name();
-            if wanted.iter().any(|spec| spec.name() == service) {
+        for (key, place) in &record.places {
+            let Some(owner) = self.foreign_owner(key, place) else { continue };
+            let mounts = Vec::from_iter(self.mounts.iter().filter(|keyed| keyed.key == *key));
+
+            let needs_place =
+                mounts.iter().any(|keyed| !keyed.mount.readonly || keyed.source.lacks_files());
+            if !needs_place {
+                foreign.insert(key.clone(), place.clone());
+                continue;
+            }
+
+            let mut users = mounts.iter().map(|keyed| keyed.spec.name());
+            if let Some(service) = users.find(|name| wanted.iter().any(|spec| spec.name() == *name))
+            {
                 let reason = format!(
                     "in this project, {key} is {path}, which has the data of {owner}: give the \
                      folder of {service} another name, or these compose files another `name:`; \
-                     only if {service} replaces {owner}, mount that absolute path",
-                    key = keyed.key,
+                     only if {service} needs that data, mount that absolute path",
                     path = place.path
                 );
                 return Err(PreparationRefusal { service: service.to_owned(), reason });
             }
         }
-        Ok(())
+
+        record.places.retain(|key, _| !foreign.contains_key(key));
+        Ok(foreign)
     }
 
-    /// Returns the service that has its data in the place of a mount, if nothing ties these compose files to that data.
-    fn foreign_owner(&self, keyed: &KeyedMount<'_>, place: &MountPlace) -> Option<&'f str> {
-        let folder = place.project_folder(&keyed.key)?;
-        let is_own_folder =
-            self.checkout.origin.as_ref().is_some_and(|origin| origin.folder == folder);
+    /// Returns the service that has its data in a place, if nothing ties these compose files to that data.
+    fn foreign_owner(&self, key: &str, place: &MountPlace) -> Option<&'f str> {
+        let origin = self.checkout.origin.as_ref()?;
+        let path_here = path_of_key(key, Path::new(&origin.folder))?;
+        let is_own =
+            path_here == Path::new(&place.path) || place.is_linked_from(&origin.folder_identity);
         // The client looks only at the paths of its own node.
         let exists =
             self.checkout.found_paths.get(&place.path).is_some_and(|found| !found.is_missing);
-        if is_own_folder || !exists || self.leads_to(keyed, place) {
+        if is_own || !exists {
             return None;
         }
 
@@ -139,22 +154,44 @@ impl<'f> MountKeys<'f> {
 
             mounts_place || uses.iter().any(|old| old.service == spec.name())
         };
-        let has_inactive_writer = self.checkout.unused_data_paths.contains(&keyed.mount.source);
+        let source = path_of_key(key, Path::new(&self.checkout.folder))?;
+        let has_inactive_writer =
+            self.checkout.unused_data_paths.iter().any(|path| Path::new(path) == source);
         if has_inactive_writer || self.specs.iter().any(is_user) {
             return None;
         }
 
-        // A clone in which the service has another name has no data of its own.
-        let runs_same_program = |old: &&DataUse| {
-            let recorded = self.project.record.programs.get(&old.service);
-            recorded.is_none_or(|program| program == program_of(keyed.spec))
+        let mounts = Vec::from_iter(self.mounts.iter().filter(|keyed| keyed.key == key));
+        if mounts.iter().any(|keyed| self.leads_to(keyed, place)) {
+            return None;
+        }
+
+        // A clone has no data of its own. It may read the live data, and may call the writer by another name.
+        let continues_writer = |keyed: &KeyedMount<'_>| {
+            let runs_same_program = |old: &&DataUse| {
+                let recorded = self.project.record.programs.get(&old.service);
+                recorded.is_none_or(|program| program == program_of(keyed.spec))
+            };
+            keyed.source.lacks_files() && uses.iter().any(runs_same_program)
         };
-        if keyed.source.lacks_files() && uses.iter().any(runs_same_program) {
+        if self.is_of_clone(key, place)
+            && mounts.iter().all(|keyed| keyed.mount.readonly || continues_writer(keyed))
+        {
             return None;
         }
 
         let first: &'f DataUse = uses.into_iter().next()?;
         Some(&first.service)
+    }
+
+    /// Whether a place was deployed from a clone of this project folder.
+    fn is_of_clone(&self, key: &str, place: &MountPlace) -> bool {
+        // The path of a place outside its project folder does not tell which folder that is.
+        let own_folder =
+            place.project_folder(key).filter(|_| place.link_folder_identity.is_empty());
+        let folder = own_folder.as_ref().unwrap_or(&self.project.places.folder);
+
+        self.checkout.cloned_folders.contains(folder)
     }
 
     fn uses_of(&self, place: &MountPlace) -> Vec<&'f DataUse> {

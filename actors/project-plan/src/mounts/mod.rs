@@ -61,6 +61,8 @@ pub struct ProjectFolder<'p> {
     pub found_paths: &'p BTreeMap<String, FoundPath>,
     /// The sources without files to which services of inactive profiles write.
     pub unused_data_paths: &'p [String],
+    /// The other project folders on this machine of which this one is a clone.
+    pub cloned_folders: &'p [String],
     /// The services of the files that this deployment leaves out. They share sources and ports with the others.
     pub unselected: Vec<&'p ServiceSpec>,
 }

@@ -34,6 +34,8 @@ pub(super) struct Sources {
     writable: BTreeSet<String>,
     /// The paths that deployed services write to which this deployment leaves out.
     written_by_others: BTreeSet<String>,
+    /// The names of the services in the files.
+    pub(super) services: BTreeSet<String>,
 }
 
 impl Sources {
@@ -60,7 +62,9 @@ impl Sources {
                 written_by_others.extend(written.map(|mount| mount.source.clone()));
             }
         }
-        Self { keys, writable, written_by_others }
+
+        let services = specs.iter().map(|spec| spec.name().to_owned()).collect();
+        Self { keys, writable, written_by_others, services }
     }
 
     pub(super) fn key(&self, mount: &Mount) -> &str {

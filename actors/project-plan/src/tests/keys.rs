@@ -13,7 +13,7 @@ use protocol::{
 use super::{deployment::node_with_engine, service};
 use crate::{
     DeployedProject,
-    deployment::{NodeQuestions, prepare},
+    deployment::{NodeQuestions, PreparedDeployment, prepare},
 };
 
 const DATA: &str = "/shop/data";
@@ -150,4 +150,77 @@ fn link_to_an_empty_folder_is_followed_without_counting_as_a_move() {
 
     assert_eq!(prepared.record.places["./data"].path, "/fresh");
     assert!(prepared.moved_folders.is_empty());
+}
+
+fn sources_mut(request: &mut PrepareRequest) -> impl Iterator<Item = &mut MountSource> {
+    request.checkout.as_mut().unwrap().sources.values_mut()
+}
+
+/// Returns a request from `/web`, whose only service reads `./data`.
+fn request_of_reader() -> PrepareRequest {
+    let mut request = request("/web", &[("web", "./data", "/web/data")]);
+    let spec = request.services[0].spec.as_mut().unwrap();
+    spec.container_mut().unwrap().mounts[0].readonly = true;
+    request
+}
+
+fn first_source(prepared: &PreparedDeployment) -> &str {
+    assert_eq!(prepared.preparation.refusal, None);
+
+    let spec = prepared.preparation.services[0].spec.as_ref().unwrap();
+    &spec.container().unwrap().mounts[0].source
+}
+
+#[test]
+fn reader_of_unrelated_files_gets_its_own_folder() {
+    let mut request = request_of_reader();
+    for source in sources_mut(&mut request) {
+        source.is_empty = false;
+    }
+
+    let prepared = prepare(request, &project());
+
+    assert_eq!(first_source(&prepared), "/web/data");
+    assert_eq!(prepared.record.places["./data"].id, "first");
+    assert!(prepared.preparation.findings.iter().all(|one| !one.message.contains(DATA)));
+}
+
+#[test]
+fn reader_without_files_gets_the_data_only_in_a_clone() {
+    let mut request = request_of_reader();
+    assert!(prepare(request.clone(), &project()).preparation.refusal.is_some());
+
+    request.checkout.as_mut().unwrap().cloned_folders.push("/shop".into());
+
+    assert_eq!(first_source(&prepare(request, &project())), DATA);
+}
+
+#[test]
+fn inner_folder_of_unrelated_files_stays_out_of_the_data_of_another_folder() {
+    let request = request("/cache", &[("cache", "./data/cache", "/cache/data/cache")]);
+
+    assert_eq!(first_source(&prepare(request, &project())), "/cache/data/cache");
+}
+
+#[test]
+fn service_with_the_same_program_takes_over_the_data_only_in_a_clone() {
+    let mut project = project();
+    project.record.programs.insert("db".into(), "users".into());
+    let mut request = request("/users", &[("users", "./data", "/users/data")]);
+    assert!(prepare(request.clone(), &project).preparation.refusal.is_some());
+
+    request.checkout.as_mut().unwrap().cloned_folders.push("/shop".into());
+
+    assert_eq!(first_source(&prepare(request, &project)), DATA);
+}
+
+#[test]
+fn data_outside_its_project_folder_is_foreign_too() {
+    let mut project = project();
+    let place = project.places.places.remove("./data").unwrap();
+    project.places.places.insert("../data".into(), place);
+
+    let prepared = prepare(request("/cache/app", &[("cache", "../data", "/cache/data")]), &project);
+
+    assert!(prepared.preparation.refusal.is_some());
 }

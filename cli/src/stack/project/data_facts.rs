@@ -1,7 +1,7 @@
 //! Collects what this machine, the files and the flags say about the data of a project.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     env, fs,
     path::{Path, PathBuf},
 };
@@ -106,6 +106,22 @@ impl LocalData {
             }
         }
         found
+    }
+
+    /// Returns the other project folders on this node of which this one is a clone. `last_folder` is the one from which
+    /// paths were last mounted.
+    pub(super) fn cloned_folders(&self, last_folder: &str) -> Vec<String> {
+        let with_data = self.places.iter().filter_map(|(key, place)| place.project_folder(key));
+        let mut folders = BTreeSet::from_iter(with_data);
+        if self.node_id.is_some() && !last_folder.is_empty() {
+            folders.insert(last_folder.to_owned());
+        }
+
+        let own = &self.origin.folder;
+        folders.retain(|folder| {
+            !are_same_files(Path::new(folder), Path::new(own)) && origin::are_clones(folder, own)
+        });
+        folders.into_iter().collect()
     }
 
     /// Fails if the command runs in a copy of the project folder that includes its data, as after `cp -r app app2`. The user

@@ -95,7 +95,7 @@ pub(super) fn has_namesake(project: &str, last: &ProjectOrigin, present: &Projec
 }
 
 /// Whether two folders have the same place in repositories with the same first commit.
-fn are_clones(one: &str, other: &str) -> bool {
+pub(super) fn are_clones(one: &str, other: &str) -> bool {
     let place_in_history = |folder: &str| {
         let first_commits =
             git_output(Path::new(folder), &["rev-list", "--max-parents=0", "HEAD"])?;

@@ -28,6 +28,7 @@ pub(super) fn request(
     let checkout = request.checkout.get_or_insert_default();
     checkout.origin = Some(local.origin.clone());
     checkout.found_paths = local.found_paths();
+    checkout.cloned_folders = local.cloned_folders(&stored.folder);
 
     // A dry run checks the files while Compose still runs the project.
     request.accepted.clone_from(&options.acceptance.harms.codes);

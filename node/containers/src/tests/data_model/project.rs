@@ -135,6 +135,7 @@ impl Checkout<'_> {
             unused_data_paths: unused_data.map(|mount| mount.source.clone()).collect(),
             origin: Some(self.origin()),
             found_paths: self.found_paths(record),
+            cloned_folders: Vec::new(),
         };
 
         let service = |spec| StackService { spec: Some(spec), ..Default::default() };
