@@ -82,6 +82,7 @@ impl Stack {
                 declaration: self.declaration_of(path).into(),
                 is_empty,
                 has_dotfiles: is_empty && has_dotfiles(path),
+                ..Default::default()
             };
             sources.insert(mount.source.clone(), source);
         }

@@ -17,7 +17,7 @@ use crate::{
     mounts::keys::MountKeys,
     mounts::links::follow_links_to_empty_folders,
     mounts::moves::{PathChanges, expects_data_in, record_checked_places, record_folder},
-    mounts::renamed::follow_renamed_folders,
+    mounts::renamed::{RenameEvidence, follow_renamed_folders},
     mounts::superseded::check_no_superseded_path,
 };
 
@@ -58,7 +58,7 @@ pub(super) fn plan(
     record.places.extend(foreign_places);
 
     record_checked_places(&mut record, &after_moves, &folder_states(request));
-    check_paths(request, &checkout, &mut record, &mut changes)
+    check_paths(request, &checkout, project, &mut record, &mut changes)
         .map_err(|reason| PreparationRefusal { reason, ..Default::default() })?;
 
     // A node starts no task on a folder whose data has vanished, unless the spec permits that. Add the permission, and
@@ -71,8 +71,8 @@ pub(super) fn plan(
     // Complete the record, and let each mount refer to its place by ID.
     record_folder(&mut record, &checkout);
     record_former_homes(&mut record, stored);
-    assign_ids(&mut record, [&after_moves, stored], &project.id_prefix);
-    keep_ids_of_renamed_folders(&mut record, &after_moves, &changes.moved_folders);
+    assign_ids(&mut record, [&after_moves, stored], &changes.renamed_folders, &project.id_prefix);
+    keep_ids_of_renamed_folders(&mut record, &after_moves, &changes.renamed_folders);
     for spec in specs_mut(&mut request.services) {
         link_mounts(spec, &record);
     }
@@ -104,12 +104,15 @@ fn folder_states(request: &PrepareRequest) -> BTreeMap<String, FolderState> {
 fn check_paths(
     request: &PrepareRequest,
     checkout: &ProjectCheckout,
+    project: &DeployedProject,
     record: &mut ProjectRecord,
     changes: &mut PathChanges,
 ) -> Result<(), String> {
     let planned = Vec::from_iter(specs(&request.services));
     if let Some(answers) = &request.answers {
-        follow_renamed_folders(record, &planned, answers, changes);
+        let evidence =
+            RenameEvidence { planned: &planned, uses: &project.record.uses, checkout, answers };
+        follow_renamed_folders(record, &evidence, changes);
     }
 
     changes.apply_node_reports(&folder_states(request), record, checkout);
@@ -134,12 +137,20 @@ fn record_former_homes(record: &mut ProjectRecord, stored: &ProjectRecord) {
     }
 }
 
-/// Gives each place the ID that an `earlier` record has for its key and location, or else a new one.
-fn assign_ids(record: &mut ProjectRecord, earlier: [&ProjectRecord; 2], id_prefix: &str) {
+/// Gives each place the ID that an `earlier` record has for its key and location, or else a new one. The ID of a `renamed`
+/// folder does not stay at its path.
+fn assign_ids(
+    record: &mut ProjectRecord,
+    earlier: [&ProjectRecord; 2],
+    renamed: &BTreeMap<String, String>,
+    id_prefix: &str,
+) {
     for (number, (key, place)) in record.places.iter_mut().enumerate() {
         let mut of_key = earlier.iter().filter_map(|earlier| earlier.places.get(key));
 
-        place.id = match of_key.find(|earlier| earlier.has_location_of(place)) {
+        place.id = match of_key
+            .find(|earlier| earlier.has_location_of(place) && !renamed.contains_key(&earlier.path))
+        {
             Some(earlier) => earlier.id.clone(),
             None => format!("{id_prefix}-{number}"),
         };
@@ -152,11 +163,8 @@ fn keep_ids_of_renamed_folders(
     earlier: &ProjectRecord,
     moves: &BTreeMap<String, String>,
 ) {
-    for (key, old) in &earlier.places {
+    for old in earlier.places.values() {
         let Some(path) = moves.get(&old.path) else { continue };
-        if record.places.contains_key(key) {
-            continue;
-        }
 
         let is_moved = |new: &&mut MountPlace| new.node_id == old.node_id && new.path == *path;
         if let Some(place) = record.places.values_mut().find(is_moved) {

@@ -26,6 +26,8 @@ use crate::moved_paths::follow_moves;
 pub struct PathChanges {
     /// The new path of each project folder that has moved, by its old one. A path whose move is taken back leads to itself.
     pub moved_folders: BTreeMap<String, String>,
+    /// Those of `moved_folders` that are data folders with a new key.
+    pub renamed_folders: BTreeMap<String, String>,
     /// The paths that were replaced together with their project folder.
     pub replaced_paths: Vec<String>,
     /// The paths that are folders without any entry, and the paths inside places at which the client has found nothing.

@@ -224,3 +224,56 @@ fn data_outside_its_project_folder_is_foreign_too() {
 
     assert!(prepared.preparation.refusal.is_some());
 }
+
+/// Returns the plan after `mv data store; mv logs data` and the edit of both mounts. The record has these paths.
+fn plan_after_two_renames(path_of_db: &str, path_of_cache: &str) -> PreparedDeployment {
+    let mut project = project();
+    let logs = MountPlace {
+        path: "/shop/logs".into(),
+        id: "second".into(),
+        ..project.places.places["./data"].clone()
+    };
+    project.places.places.insert("./logs".into(), logs);
+    project.record.uses[0].location = path_of_db.into();
+    let of_cache = DataUse {
+        service: "cache".into(),
+        location: path_of_cache.into(),
+        ..project.record.uses[0].clone()
+    };
+    project.record.uses.push(of_cache);
+
+    let mut request =
+        request("/shop", &[("db", "./store", "/shop/store"), ("cache", "./data", DATA)]);
+    for source in sources_mut(&mut request) {
+        source.identity = if source.resolved_path == DATA { "8-2" } else { "7-1" }.into();
+    }
+
+    let answers = request.answers.get_or_insert_default();
+    for (path, state, identity) in [
+        (DATA, FolderState::Replaced, "7-1"),
+        ("/shop/logs", FolderState::Deleted, "8-2"),
+        ("/shop/store", FolderState::Intact, "7-1"),
+    ] {
+        answers.folder_states.insert(path.into(), state.into());
+        answers.folder_identities.insert(path.into(), identity.into());
+    }
+    prepare(request, &project)
+}
+
+#[test]
+fn folder_may_take_the_name_that_another_has_given_up() {
+    let prepared = plan_after_two_renames(DATA, "/shop/logs");
+
+    assert_eq!(prepared.moved_folders[DATA], "/shop/store");
+    assert_eq!(prepared.moved_folders["/shop/logs"], DATA);
+    assert_eq!(prepared.record.places["./store"].id, "first");
+    assert_eq!(prepared.record.places["./data"].id, "second");
+}
+
+#[test]
+fn rename_is_not_followed_twice_before_a_task_starts() {
+    let prepared = plan_after_two_renames("/shop/store", DATA);
+
+    assert_eq!(prepared.preparation.refusal, None);
+    assert!(!prepared.moved_folders.contains_key(DATA));
+}

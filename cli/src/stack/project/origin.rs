@@ -33,7 +33,7 @@ pub(super) fn still_exists(origin: &ProjectOrigin) -> bool {
 }
 
 /// The inode alone would not identify a folder, because file systems reuse it at once.
-fn identity(folder: &Path) -> Option<String> {
+pub(super) fn identity(folder: &Path) -> Option<String> {
     let metadata = folder.metadata().ok()?;
     let birth =
         metadata.created().ok()?.duration_since(UNIX_EPOCH).ok().filter(|age| !age.is_zero())?;

@@ -29,6 +29,9 @@ pub(super) fn request(
     checkout.origin = Some(local.origin.clone());
     checkout.found_paths = local.found_paths();
     checkout.cloned_folders = local.cloned_folders(&stored.folder);
+    for (path, source) in &mut checkout.sources {
+        source.identity = super::origin::identity(path.as_ref()).unwrap_or_default();
+    }
 
     // A dry run checks the files while Compose still runs the project.
     request.accepted.clone_from(&options.acceptance.harms.codes);
