@@ -31,7 +31,7 @@ pub struct DeployedProject {
     pub other_services: Vec<Service>,
     /// The secrets, configs and networks of the project.
     pub objects: Vec<NamedObject>,
-    /// The folders and files of the project that moves have turned into volumes.
+    /// The folders and files of the project that moves have turned into volumes. A deployment needs them too.
     pub former_folders: Vec<FormerFolder>,
     /// The volumes of all nodes, if the command deletes volumes.
     pub volumes: ListLocalVolumesResponse,
@@ -58,6 +58,9 @@ pub struct FormerFolder {
     /// As in the compose file, such as `./pg`.
     pub key: String,
     pub volume: String,
+    pub node_id: String,
+    /// Where it was on that node.
+    pub path: String,
     pub node_name: String,
     /// Whether the volume is on that node again, without having taken the path.
     pub is_back: bool,

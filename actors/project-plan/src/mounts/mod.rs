@@ -186,7 +186,7 @@ impl<'p> MountPlanner<'p> {
             parts: BTreeSet::new(),
             sent_without_place: Vec::new(),
             keeps_earlier_path: false,
-            sources: Sources::new(project, &all, &cluster.deployed),
+            sources: Sources::new(project, &all, cluster),
             shares_loopback: home::shares_loopback(&all),
             network_groups: together::network_groups(&all),
             plan: MountPlan { record: cluster.record.clone(), ..MountPlan::default() },

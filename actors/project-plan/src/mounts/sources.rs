@@ -8,13 +8,14 @@ use std::{
 use protocol::{
     local_volume::is_system_path,
     swarm::{
-        MountSource,
+        MountPlace, MountSource,
         mount_source::{Declaration, Kind},
     },
     wire::{Mount, ServiceSpec},
 };
+use rollout::plan::run_data::PROJECT_FOLDER;
 
-use super::{DeployedMounts, MountPlanner, ProjectFolder};
+use super::{ClusterSnapshot, MountPlanner, ProjectFolder};
 
 /// Whether a spec mounts exactly this path, and can write to it.
 pub(super) fn writes_to(spec: &ServiceSpec, path: &str) -> bool {
@@ -42,7 +43,7 @@ impl Sources {
     pub(super) fn new(
         project: &ProjectFolder<'_>,
         specs: &[&ServiceSpec],
-        deployed: &BTreeMap<String, DeployedMounts>,
+        cluster: &ClusterSnapshot<'_>,
     ) -> Self {
         let mut keys = BTreeMap::new();
         let mut writable = BTreeSet::new();
@@ -53,10 +54,11 @@ impl Sources {
             }
             keys.insert(mount.source.clone(), key);
         }
+        keep_keys_of_moved_folders(&mut keys, project, cluster);
         writable.extend(overlapping_node_paths(&keys, &writable));
 
         let mut written_by_others = BTreeSet::new();
-        for (name, service) in deployed {
+        for (name, service) in &cluster.deployed {
             if specs.iter().all(|spec| spec.name() != name) {
                 let written = service.mounts.iter().filter(|mount| !mount.readonly);
                 written_by_others.extend(written.map(|mount| mount.source.clone()));
@@ -109,6 +111,42 @@ impl MountPlanner<'_> {
     pub(super) fn is_declared(&self, mount: &Mount, declaration: Declaration) -> bool {
         let source = self.project.sources.get(&mount.source);
         source.is_some_and(|source| source.declaration() == declaration)
+    }
+}
+
+/// Gives the sources in a folder that has moved into a volume their earlier keys, as `./data` for `../data` once the compose
+/// file lies in a subfolder. The volume is named after its key, so the record cannot follow the new one.
+fn keep_keys_of_moved_folders(
+    keys: &mut BTreeMap<String, String>,
+    project: &ProjectFolder<'_>,
+    cluster: &ClusterSnapshot<'_>,
+) {
+    let places = &cluster.record.places;
+
+    for former in &cluster.project.former_folders {
+        let is_local = cluster.local_node == Some(former.node_id.as_str());
+        let is_volume = places.get(&former.key).is_some_and(MountPlace::is_volume);
+        if !is_local || !is_volume || keys.values().any(|key| *key == former.key) {
+            continue;
+        }
+
+        for (source, key) in keys.iter_mut() {
+            let Some(found) = project.sources.get(source) else { continue };
+            let Ok(inner) = Path::new(&found.resolved_path).strip_prefix(&former.path) else {
+                continue;
+            };
+
+            let earlier = if inner.as_os_str().is_empty() {
+                former.key.clone()
+            } else {
+                Path::new(&former.key).join(inner).display().to_string()
+            };
+            // Most of a project folder is source, which has no place.
+            let is_data = former.key != PROJECT_FOLDER || places.contains_key(&earlier);
+            if is_data && !key.starts_with('/') && !places.contains_key(key.as_str()) {
+                *key = earlier;
+            }
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use protocol::{
+    project_path::volume_of,
     swarm::{
         DataUse, FolderState, FoundPath, MountPlace, MountSource, NodeAnswers, PrepareRequest,
         ProjectCheckout, ProjectOrigin, StackService, mount_source::Kind,
@@ -13,6 +14,7 @@ use protocol::{
 use super::{deployment::node_with_engine, service};
 use crate::{
     DeployedProject,
+    deployed::FormerFolder,
     deployment::{NodeQuestions, PreparedDeployment, prepare},
 };
 
@@ -276,4 +278,20 @@ fn rename_is_not_followed_twice_before_a_task_starts() {
 
     assert_eq!(prepared.preparation.refusal, None);
     assert!(!prepared.moved_folders.contains_key(DATA));
+}
+
+#[test]
+fn moved_folder_keeps_its_volume_when_the_files_name_it_in_another_way() {
+    let mut project = project();
+    project.places.places.insert("./data".into(), MountPlace::default());
+    project.former_folders.push(FormerFolder {
+        key: "./data".into(),
+        node_id: "n1".into(),
+        path: DATA.into(),
+        ..Default::default()
+    });
+
+    let prepared = prepare(request("/shop/deploy", &[("db", "../data", DATA)]), &project);
+
+    assert_eq!(first_source(&prepared), volume_of("shop", "./data"));
 }

@@ -86,6 +86,8 @@ pub fn former_folders(view: &View, project: &str) -> Vec<FormerFolder> {
             node_name: view.node_name(&path.node_id).to_owned(),
             volume: original.volume,
             key: path.key,
+            node_id: path.node_id,
+            path: path.path,
         });
     }
     folders

@@ -54,6 +54,7 @@ pub(super) fn take_for_deployment(view: &View, request: &PrepareRequest) -> Depl
     project.tasks = tasks_of(view, &project.services);
     project.bound_nodes = bound_nodes(view, request);
     project.slot_nodes = slot_nodes(view, &project);
+    project.former_folders = former_folders(view, &request.project);
 
     let is_outside = |checkout: &ProjectCheckout| {
         checkout.sources.keys().any(|source| !Path::new(source).starts_with(&checkout.folder))
