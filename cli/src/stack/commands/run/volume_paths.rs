@@ -1,6 +1,10 @@
 //! Decides which paths of `--volume` the plan of the project places, like the paths in the compose files.
 
-use std::{collections::BTreeMap, mem, path::Path};
+use std::{
+    collections::BTreeMap,
+    mem,
+    path::{Path, PathBuf},
+};
 
 use compose::Stack;
 use protocol::{
@@ -8,7 +12,7 @@ use protocol::{
     swarm::MountPlace,
     wire::{Mount, ServiceSpec, mount::Type},
 };
-use rollout::plan::run_data::{PROJECT_FOLDER, RecordedSource};
+use rollout::plan::run_data::{PROJECT_FOLDER, RecordedSource, path_of_key};
 use swarm_client::Client;
 
 /// The bind mounts of the flags that go into the plan.
@@ -22,8 +26,10 @@ pub(super) struct PlannedPaths {
 
 impl PlannedPaths {
     /// Takes those bind mounts out of the `additions` of a run that cannot simply be mounted from this machine.
+    /// `service` is the spec that the files have for the run.
     pub(super) fn take(
         additions: &mut ServiceSpec,
+        service: &ServiceSpec,
         folder: &Path,
         places: &BTreeMap<String, MountPlace>,
         client: &Client,
@@ -42,7 +48,59 @@ impl PlannedPaths {
                 planned.add_remote_path(mount, folder);
             }
         }
+
+        for (key, place) in places {
+            let Some(path) = path_of_key(key, folder) else { continue };
+            if place.is_volume() {
+                let data = RecordedSource { key, place, inner: PathBuf::new() };
+                planned.add_nested_data(&data, &path, &container.mounts, service);
+            }
+        }
         planned
+    }
+
+    /// Shows the data of a volume inside each of the `direct` mounts that contains its outdated local `path`, as `.:/p` does.
+    fn add_nested_data(
+        &mut self,
+        data: &RecordedSource<'_>,
+        path: &Path,
+        direct: &[Mount],
+        service: &ServiceSpec,
+    ) {
+        for outer in direct.iter().filter(|mount| mount.r#type() == Type::Bind) {
+            let Ok(inner) = path.strip_prefix(&outer.source) else { continue };
+            let target = Path::new(&outer.target).join(inner);
+
+            // A mount between the two folders shows the data already, or is meant to hide it.
+            let is_between = |other: &Mount| {
+                let other = Path::new(&other.target);
+                target.starts_with(other) && !Path::new(&outer.target).starts_with(other)
+            };
+            let is_covered = direct.iter().chain(&self.mounts).any(is_between)
+                || service.bind_mounts().any(is_between);
+            if inner.as_os_str().is_empty() || is_covered {
+                continue;
+            }
+
+            // For any other service, the volume may be on another node, and would keep the run from starting.
+            let own = service.bind_mounts().find(|mount| Path::new(&mount.source) == path);
+            let has_mount_point = path.exists() || !outer.readonly;
+            let target = target.display().to_string();
+            if let Some(own) = own.filter(|_| has_mount_point) {
+                self.add_project_data(
+                    Mount { target, readonly: outer.readonly, ..own.clone() },
+                    data,
+                );
+            } else {
+                let key = data.key;
+                let message = format!(
+                    "{target} has the files of this folder, and not the live data of {key}"
+                );
+                let remedy = format!("if the run needs that, mount {key} itself");
+                self.findings
+                    .push(FindingCode::MountElsewhere.about(key, message).with_remedy(remedy));
+            }
+        }
     }
 
     fn add_project_data(&mut self, mount: Mount, data: &RecordedSource<'_>) {
@@ -122,4 +180,48 @@ fn data_elsewhere<'p>(
     let is_this_path = data.is_at(&client.node_id, path) || data.is_at(&client.node_id, &resolved);
     let is_here = client.is_local() && is_this_path;
     (!is_here).then_some(data)
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::wire::{ContainerSpec, task_spec::Runtime};
+
+    use super::*;
+
+    fn bind(source: &str, target: &str) -> Mount {
+        Mount {
+            r#type: Type::Bind.into(),
+            source: source.into(),
+            target: target.into(),
+            ..Default::default()
+        }
+    }
+
+    /// Returns the plan of `run -v .:/p` for a service with these mounts, if `./data` is a volume.
+    fn planned_for(mounts: Vec<Mount>) -> PlannedPaths {
+        let container = ContainerSpec { mounts, ..Default::default() };
+        let mut service = ServiceSpec::default();
+        service.task.get_or_insert_default().runtime = Some(Runtime::Container(container));
+
+        let place = MountPlace::default();
+        let data = RecordedSource { key: "./data", place: &place, inner: PathBuf::new() };
+        let mut planned = PlannedPaths::default();
+        planned.add_nested_data(&data, Path::new("/shop/data"), &[bind("/shop", "/p")], &service);
+        planned
+    }
+
+    #[test]
+    fn outer_folder_shows_the_volume_of_the_service_inside_it() {
+        let planned = planned_for(vec![bind("/shop/data", "/data")]);
+
+        assert_eq!(planned.mounts, [bind("/shop/data", "/p/data")]);
+    }
+
+    #[test]
+    fn run_of_another_service_is_told_of_the_outdated_files() {
+        let planned = planned_for(Vec::new());
+
+        assert!(planned.mounts.is_empty());
+        assert!(planned.findings[0].message.contains("not the live data"));
+    }
 }
