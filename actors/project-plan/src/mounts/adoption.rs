@@ -229,10 +229,12 @@ impl MountPlanner<'_> {
         };
 
         // Unrelated compose files on this machine may only call their folder the same. The client looks at no other node.
-        let is_of_unrelated_folder =
-            self.project.found_paths.keys().any(|read| Path::new(read).starts_with(&path))
-                && !self.is_source_of(mount, &path.display().to_string())
-                && !self.project.cloned_folders.contains(folder);
+        let mut found_paths = self.project.found_paths.iter();
+        let is_on_this_machine = found_paths
+            .any(|(read, found)| !found.is_missing && Path::new(read).starts_with(&path));
+        let is_of_unrelated_folder = is_on_this_machine
+            && !self.is_source_of(mount, &path.display().to_string())
+            && !self.project.cloned_folders.contains(folder);
 
         let (_, reader) = self.cluster.deployed.iter().find(|(name, service)| {
             let is_related = !is_of_unrelated_folder || self.sources.services.contains(*name);
