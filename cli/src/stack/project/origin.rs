@@ -94,16 +94,17 @@ pub(super) fn has_namesake(project: &str, last: &ProjectOrigin, present: &Projec
     is_namesake && !pipeline::is_ci() && !are_clones(&last.folder, &present.folder)
 }
 
-/// Whether two folders have the same place in repositories with the same first commit.
+/// Whether two folders have the same place in clones of one repository.
 pub(super) fn are_clones(one: &str, other: &str) -> bool {
-    let place_in_history = |folder: &str| {
-        let first_commits =
-            git_output(Path::new(folder), &["rev-list", "--max-parents=0", "HEAD"])?;
-        let path_in_repository = git_output(Path::new(folder), &["rev-parse", "--show-prefix"])?;
-        Some((first_commits, path_in_repository))
+    let path_in_repository = |folder: &Path| git_output(folder, &["rev-parse", "--show-prefix"]);
+    let first_commits =
+        |folder: &Path| git_output(folder, &["rev-list", "--max-parents=0", "HEAD"]);
+    let have_same = |fact: fn(&Path) -> Option<String>| {
+        fact(Path::new(one)).is_some_and(|value| Some(value) == fact(Path::new(other)))
     };
 
-    place_in_history(one).is_some_and(|place| Some(place) == place_in_history(other))
+    // A shallow clone, as in CI, lacks the first commit, so only its remote can tell.
+    have_same(path_in_repository) && (have_same(remote) || have_same(first_commits))
 }
 
 /// Returns the name under which the record has a compose file. Inside a repository, it is the same in every clone.
@@ -136,6 +137,25 @@ mod tests {
 
         write("compose.yaml", "edited");
         assert_eq!(commit(folder.path()), Some(format!("{hash}-dirty")));
+    }
+
+    #[test]
+    fn checkouts_without_common_history_are_clones_if_they_have_the_same_remote() {
+        let checkout = |url: &str| {
+            let folder = tempfile::tempdir().unwrap();
+            git_output(folder.path(), &["init"]).unwrap();
+            git_output(folder.path(), &["remote", "add", "origin", url]).unwrap();
+            folder
+        };
+        let first = checkout("git@host:acme/shop.git");
+
+        for (url, expected) in [("https://host/acme/shop", true), ("https://host/acme/blog", false)]
+        {
+            let second = checkout(url);
+            let second_path = second.path().to_str().unwrap();
+
+            assert_eq!(are_clones(first.path().to_str().unwrap(), second_path), expected, "{url}");
+        }
     }
 
     #[test]
