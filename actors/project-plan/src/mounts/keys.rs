@@ -166,7 +166,7 @@ impl<'f> MountKeys<'f> {
             return None;
         }
 
-        // A clone has no data of its own. It may read the live data, and may call the writer by another name.
+        // A clone or a release folder has no data of its own. It may read the live data, and may call the writer by another name.
         let continues_writer = |keyed: &KeyedMount<'_>| {
             let runs_same_program = |old: &&DataUse| {
                 let recorded = self.project.record.programs.get(&old.service);
@@ -174,7 +174,8 @@ impl<'f> MountKeys<'f> {
             };
             keyed.source.lacks_files() && uses.iter().any(runs_same_program)
         };
-        if self.is_of_clone(key, place)
+        let has_same_files = self.is_of_clone(key, place) || self.is_later_release(&uses);
+        if has_same_files
             && mounts.iter().all(|keyed| keyed.mount.readonly || continues_writer(keyed))
         {
             return None;
@@ -192,6 +193,18 @@ impl<'f> MountKeys<'f> {
         let folder = own_folder.as_ref().unwrap_or(&self.project.places.folder);
 
         self.checkout.cloned_folders.contains(folder)
+    }
+
+    /// Whether these compose files have a service that was last deployed from the same file as a user of some data. That
+    /// identifies a release folder without Git history.
+    fn is_later_release(&self, uses: &[&DataUse]) -> bool {
+        let files = &self.project.record.service_files;
+        let is_continued =
+            |file: &String| self.specs.iter().any(|spec| files.get(spec.name()) == Some(file));
+
+        // The record has a file of a repository by its relative path, which unrelated repositories have too.
+        let mut files_of_users = uses.iter().filter_map(|old| files.get(&old.service));
+        files_of_users.any(|file| Path::new(file).is_absolute() && is_continued(file))
     }
 
     fn uses_of(&self, place: &MountPlace) -> Vec<&'f DataUse> {

@@ -216,6 +216,33 @@ fn service_with_the_same_program_takes_over_the_data_only_in_a_clone() {
     assert_eq!(first_source(&prepare(request, &project)), DATA);
 }
 
+/// Returns the plan of another folder in which `db` is called `store`, and `web` has kept its name.
+fn plan_with_renamed_writer(file_of_db: &str, file_of_web: &str) -> PreparedDeployment {
+    let mut project = project();
+    project.record.programs.insert("db".into(), "store".into());
+    project.record.service_files.insert("db".into(), file_of_db.into());
+    project.record.service_files.insert("web".into(), file_of_web.into());
+
+    let mounts = [("store", "./data", "/next/data"), ("web", "./logs", "/next/logs")];
+    prepare(request("/next", &mounts), &project)
+}
+
+#[test]
+fn renamed_writer_keeps_its_data_in_a_release_folder_without_git() {
+    let prepared = plan_with_renamed_writer("/shop/compose.yaml", "/shop/compose.yaml");
+
+    assert_eq!(first_source(&prepared), DATA);
+}
+
+#[test]
+fn service_from_another_file_does_not_make_a_folder_a_release() {
+    let of_other_folder = plan_with_renamed_writer("/shop/compose.yaml", "/next/compose.yaml");
+    let of_any_repository = plan_with_renamed_writer("compose.yaml", "compose.yaml");
+
+    assert!(of_other_folder.preparation.refusal.is_some());
+    assert!(of_any_repository.preparation.refusal.is_some());
+}
+
 #[test]
 fn data_outside_its_project_folder_is_foreign_too() {
     let mut project = project();
