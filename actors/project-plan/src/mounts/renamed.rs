@@ -95,7 +95,9 @@ pub(crate) fn follow_renamed_folders(
         let Some(present) = present.filter(|present| **present != place.path) else { return true };
 
         let is_given_up = evidence.is_given_up(place);
-        if is_given_up || evidence.have_writers_followed(place, present) {
+        // A snapshot can have the identity of its original, which is then still at its path.
+        let is_still_there = evidence.has_state(place, FolderState::Intact);
+        if is_given_up || (!is_still_there && evidence.have_writers_followed(place, present)) {
             let message = format!("{key} has moved to {present}");
             changes.findings.push(FindingCode::FolderMoved.about(key, message));
             changes.moved_folders.insert(place.path.clone(), present.clone());

@@ -322,3 +322,18 @@ fn moved_folder_keeps_its_volume_when_the_files_name_it_in_another_way() {
 
     assert_eq!(first_source(&prepared), volume_of("shop", "./data"));
 }
+
+#[test]
+fn snapshot_with_the_identity_of_an_intact_folder_is_no_rename() {
+    let mut request = request("/shop", &[("db", "./snapshot", "/shop/snapshot")]);
+    let answers = request.answers.get_or_insert_default();
+    for path in [DATA, "/shop/snapshot"] {
+        answers.folder_states.insert(path.into(), FolderState::Intact.into());
+        answers.folder_identities.insert(path.into(), "256-1".into());
+    }
+
+    let prepared = prepare(request, &project());
+
+    assert_eq!(first_source(&prepared), "/shop/snapshot");
+    assert!(prepared.moved_folders.is_empty());
+}
