@@ -10,7 +10,7 @@ use std::{
 };
 
 use num_bigint::BigUint;
-use rand::RngCore;
+use rand::Rng;
 
 /// The length of a random id in characters.
 pub const ID_CHARS: usize = 25;
@@ -37,7 +37,7 @@ enum Representation {
 impl Id {
     /// Returns a new id: a random number of 17 bytes with the top bit set, in base 36, without its
     /// first digit.
-    pub fn random(random: &mut impl RngCore) -> Self {
+    pub fn random(random: &mut impl Rng) -> Self {
         let mut bytes = [0; RANDOM_BYTES];
         random.fill_bytes(&mut bytes);
         bytes[0] |= 0x80;
@@ -141,7 +141,7 @@ macro_rules! ids {
 
         impl $name {
             /// Returns a new random id.
-            pub fn random(random: &mut impl RngCore) -> Self {
+            pub fn random(random: &mut impl Rng) -> Self {
                 Self(Id::random(random))
             }
 

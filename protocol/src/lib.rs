@@ -42,6 +42,7 @@ mod project_command;
 pub mod project_path;
 pub mod public_address;
 pub mod raftpb;
+pub mod random;
 pub mod reason;
 pub mod release;
 pub mod remedy;

@@ -7,7 +7,7 @@
 use std::{fmt, str::FromStr};
 
 use num_bigint::BigUint;
-use rand::{CryptoRng, RngCore};
+use rand::CryptoRng;
 
 /// Prefix of every token.
 const PREFIX: &str = "SWMTKN";
@@ -57,7 +57,7 @@ pub struct JoinToken {
 
 impl JoinToken {
     /// Creates a version 1 token with a new secret.
-    pub fn generate(digest: RootDigest, random: &mut (impl RngCore + CryptoRng)) -> Self {
+    pub fn generate(digest: RootDigest, random: &mut impl CryptoRng) -> Self {
         let mut secret = [0; SECRET_BYTES];
         random.fill_bytes(&mut secret);
         Self { digest, fips: None, secret }
@@ -65,7 +65,7 @@ impl JoinToken {
 
     /// Returns a token for the same root with a new secret. The old token no longer admits nodes.
     #[must_use]
-    pub fn rotated(&self, random: &mut (impl RngCore + CryptoRng)) -> Self {
+    pub fn rotated(&self, random: &mut impl CryptoRng) -> Self {
         Self { fips: self.fips, ..Self::generate(self.digest, random) }
     }
 }

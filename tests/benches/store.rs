@@ -27,7 +27,7 @@ use protocol::{
     objects::{Node, Service, Task, TaskState},
     wire::{self, WatchRequest, watch_request::WatchEntry},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
     sync::{mpsc, oneshot},
     task::LocalSet,
@@ -70,7 +70,6 @@ fn main() {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "it prints what it measured")]
 fn say(what: &str, figure: impl std::fmt::Display) {
     println!("{what:<66} {figure}");
 }
@@ -127,7 +126,7 @@ fn reads() {
             transaction.create(node).expect("it is new");
         }
     });
-    let wanted: Vec<_> = (0..LOOKUPS).map(|_| random.gen_range(0..NODES)).collect();
+    let wanted: Vec<_> = (0..LOOKUPS).map(|_| random.random_range(0..NODES)).collect();
     let began = Clocks::now();
     for wanted in wanted {
         black_box(view.node(&ids[wanted]));

@@ -14,7 +14,7 @@ use actors::{
     store::{Store, View},
     supervision::Address,
 };
-use rand::Rng;
+use rand::{Rng, RngExt};
 use tokio::task::JoinHandle;
 
 use crate::{
@@ -232,7 +232,7 @@ impl Cluster {
     pub fn any_leader(&self, random: &mut impl Rng) -> Option<(Store, Address<RaftNode>)> {
         let leaders: Vec<_> =
             self.machines().filter(|machine| machine.borrow().leads().is_some()).collect();
-        let drawn = random.gen_range(0..leaders.len().max(1));
+        let drawn = random.random_range(0..leaders.len().max(1));
         let leader = leaders.get(drawn)?.borrow();
         Some((leader.store()?, leader.peer()?))
     }
@@ -262,7 +262,7 @@ impl Cluster {
     pub fn any_store(&self, random: &mut impl Rng) -> Option<Store> {
         let stores: Vec<_> =
             self.machines().filter_map(|machine| machine.borrow().store()).collect();
-        let drawn = random.gen_range(0..stores.len().max(1));
+        let drawn = random.random_range(0..stores.len().max(1));
         stores.into_iter().nth(drawn)
     }
 }

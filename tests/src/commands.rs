@@ -18,7 +18,7 @@ use protocol::{
         command_request::Verb, project_command::State, remove_verb::Scope, rollout_options::Wait,
     },
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{
     application::{NodeProfile, running},
@@ -90,7 +90,7 @@ async fn run_without_client(world: &mut World, verb: Verb, random: &mut StdRng) 
     expect_unchanged(&before, &world.view());
 
     // A client whose answer is lost submits again.
-    for _ in 0..random.gen_range(1..=2) {
+    for _ in 0..random.random_range(1..=2) {
         let request = request.clone();
         let submit = move |tx: &mut Transaction, now| match find(tx, PROJECT, &request.id) {
             Some(_) => Ok(()),
@@ -100,7 +100,7 @@ async fn run_without_client(world: &mut World, verb: Verb, random: &mut StdRng) 
     }
 
     // The durations are spread from a millisecond to seconds, as those of the stages are.
-    world.watch(Duration::from_millis(1 << random.gen_range(0..12))).await;
+    world.watch(Duration::from_millis(1 << random.random_range(0..12))).await;
     let leader = world.leader().await;
     world.crash([leader], Crash::Power);
     world.start([leader]).await;

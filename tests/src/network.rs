@@ -19,7 +19,7 @@ use actors::{
     supervision::Address,
 };
 use protocol::raftpb::{Message, MessageType};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{sync::mpsc, time::sleep};
 
 use crate::{
@@ -168,7 +168,7 @@ impl Network {
     pub fn repeat_old(&self, raft_id: u64) {
         let recent = self.0.borrow().recent.get(&raft_id).cloned().unwrap_or_default();
         for message in recent {
-            let delay = self.0.borrow_mut().random.gen_range(REPEAT_DELAY);
+            let delay = self.0.borrow_mut().random.random_range(REPEAT_DELAY);
             self.0.borrow().counts.count("fault: old message comes late");
             drop(spawn(self.clone().deliver(message, delay, 0)));
         }
@@ -177,7 +177,7 @@ impl Network {
     /// A random delay for one direction of a call.
     pub fn draw_delay(&self) -> Duration {
         let state = &mut *self.0.borrow_mut();
-        state.random.gen_range(state.conditions.delay.clone())
+        state.random.random_range(state.conditions.delay.clone())
     }
 
     /// Whether two machines cannot call each other.
@@ -268,7 +268,7 @@ impl Network {
         if recent.len() > REMEMBERED {
             recent.pop_front();
         }
-        let lost = state.random.gen_bool(state.conditions.loss);
+        let lost = state.random.random_bool(state.conditions.loss);
         if lost {
             state.counts.count("fault: message lost");
         }
@@ -279,12 +279,12 @@ impl Network {
             drop(spawn(self.clone().lose(message.from(), to_id, message.r#type())));
             return;
         }
-        let copies = if state.random.gen_bool(state.conditions.repeat) { 2 } else { 1 };
+        let copies = if state.random.random_bool(state.conditions.repeat) { 2 } else { 1 };
         if copies == 2 {
             state.counts.count("fault: message repeated");
         }
         for message in iter::repeat_n(message, copies) {
-            let delay = state.random.gen_range(state.conditions.delay.clone());
+            let delay = state.random.random_range(state.conditions.delay.clone());
             if delay > NetworkConditions::reliable().delay.end {
                 state.counts.count("fault: message delayed");
             }
@@ -377,7 +377,7 @@ impl Network {
     async fn dial(self, from: u64, to: u64) {
         let mut pause = NetworkConditions::reliable().delay;
         loop {
-            let waits = self.0.borrow_mut().random.gen_range(pause);
+            let waits = self.0.borrow_mut().random.random_range(pause);
             sleep(waits).await;
             if self.0.borrow().peers.contains_key(&to) || !self.0.borrow().peers.contains_key(&from)
             {

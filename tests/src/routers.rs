@@ -26,7 +26,7 @@ use protocol::{
     swarm::{NetworkReport, NetworkUpdate, OverlayEndpoint, overlay_endpoint::State},
     wire::{EngineDescription, NodeDescription, PluginDescription},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
@@ -248,7 +248,7 @@ pub(crate) async fn program(cluster: Cluster, number: u64, seed: u64) {
         let has_changed = timeout(WATCH_INTERVAL, wanted.changed()).await.is_ok();
         let Some(received) = routers.change(&id, |router| router.received()) else { continue };
         if has_changed {
-            let delay = match cluster.fleet().has_faults().then(|| random.gen_range(0..100)) {
+            let delay = match cluster.fleet().has_faults().then(|| random.random_range(0..100)) {
                 Some(0..3) => {
                     cluster.counts.count("fault: slow node");
                     SLOW_DELAY
@@ -256,7 +256,7 @@ pub(crate) async fn program(cluster: Cluster, number: u64, seed: u64) {
                 Some(3..12) => BUSY_DELAY,
                 Some(_) | None => PROMPT_DELAY,
             };
-            sleep(Duration::from_millis(random.gen_range(delay))).await;
+            sleep(Duration::from_millis(random.random_range(delay))).await;
         }
         apply(&cluster, &id, received);
         record_stale_routes(&cluster);

@@ -199,7 +199,6 @@ impl RunPlan {
     /// # Panics
     ///
     /// If an invariant is violated. The last events and the command that replays them are printed first.
-    #[expect(clippy::print_stderr, reason = "tests have no other output")]
     pub fn hold(&self) -> Report {
         self.attempt(&Filter::default()).unwrap_or_else(|failure| {
             eprintln!("{failure}");

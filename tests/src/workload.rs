@@ -12,7 +12,7 @@ use protocol::{
     objects::{Kind, Object, Service},
     wire::{self, Annotations, ReplicatedService, service_spec::Mode, store_action::Target},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
@@ -32,15 +32,15 @@ pub async fn client(cluster: Cluster, oracle: Oracle, number: u64, seed: u64, en
     let mut random = StdRng::seed_from_u64(seed ^ (number << 32));
     let (mut count, mut own) = (0, Vec::new());
     while Instant::now() < end {
-        sleep(Duration::from_millis(random.gen_range(20..400))).await;
+        sleep(Duration::from_millis(random.random_range(20..400))).await;
         count += 1;
         // Usually the leader, sometimes any machine, which has to refuse.
         let store = match cluster.leader() {
-            Some((store, _)) if random.gen_bool(0.9) => Some(store),
+            Some((store, _)) if random.random_bool(0.9) => Some(store),
             Some(_) | None => cluster.any_store(&mut random),
         };
         let Some(store) = store else { continue };
-        match random.gen_range(0..10) {
+        match random.random_range(0..10) {
             0..=4 => {
                 let name = format!("c{number}-{count}");
                 create(&cluster, &oracle, &store, name.clone()).await;
@@ -48,7 +48,7 @@ pub async fn client(cluster: Cluster, oracle: Oracle, number: u64, seed: u64, en
             }
             5..=6 => increment(&cluster, &oracle, &store).await,
             7 if !own.is_empty() => {
-                let name = own.swap_remove(random.gen_range(0..own.len()));
+                let name = own.swap_remove(random.random_range(0..own.len()));
                 remove(&cluster, &oracle, &store, &name).await;
             }
             _ => read(&cluster, &oracle, &mut random).await,

@@ -90,7 +90,6 @@ fn search_order(recorded: Option<u64>) -> Vec<u64> {
 }
 
 /// Injects a bug, and returns whether one of the fixed seeds reveals it.
-#[expect(clippy::print_stdout, reason = "`just bug-seeds` reads the seeds from the output")]
 fn is_found(bug: Bug, reveals_bug: impl Fn(u64) -> bool) -> bool {
     inject(Some(bug));
     let found = search_order(recorded_seed(bug)).into_iter().find(|seed| reveals_bug(*seed));

@@ -39,7 +39,7 @@ impl Entropy {
     pub fn key_generator(&self, random: &mut StdRng) -> StdRng {
         match self.for_keys {
             Some(generator) => generator(),
-            None => StdRng::from_rng(random).expect("a generator never fails"),
+            None => StdRng::from_rng(random),
         }
     }
 
@@ -131,7 +131,7 @@ pub mod testing {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     use super::Entropy;
 
@@ -139,19 +139,19 @@ mod tests {
     fn keys_have_a_source_of_their_own_also_in_a_branch() {
         let key = |entropy: Entropy| {
             let mut random = entropy.fork("a", 0);
-            entropy.key_generator(&mut random).r#gen::<u64>()
+            entropy.key_generator(&mut random).random::<u64>()
         };
         let seeded = Entropy::new(7);
         assert_eq!(key(seeded), key(Entropy::new(7)));
         let other = seeded.with_keys_from(|| StdRng::seed_from_u64(1));
-        let expected = StdRng::seed_from_u64(1).r#gen::<u64>();
+        let expected = StdRng::seed_from_u64(1).random::<u64>();
         assert_eq!([key(other), key(other.branch("leader", 2))], [expected; 2]);
         assert_ne!(key(seeded), expected);
     }
 
     #[test]
     fn random_numbers_are_reproducible_and_differ_by_branch_label_and_incarnation() {
-        let draw = |entropy: Entropy, label, number| entropy.fork(label, number).r#gen::<u64>();
+        let draw = |entropy: Entropy, label, number| entropy.fork(label, number).random::<u64>();
         let root = Entropy::new(7);
         let all = [
             draw(root, "a", 0),

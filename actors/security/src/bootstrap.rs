@@ -17,7 +17,7 @@ use protocol::{
     },
 };
 
-use rand::RngCore;
+use rand::Rng;
 
 use crate::ca::logic::NODE_EXPIRY_DEFAULT;
 
@@ -116,7 +116,7 @@ pub fn create_default_objects(
     transaction: &mut Transaction,
     node_id: &NodeId,
     founding: Option<&BootstrapConfig>,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<(), Error> {
     if transaction.default_cluster().is_none() {
         let founding = founding.ok_or(Error::NoCluster)?;

@@ -6,8 +6,8 @@ use std::{
     time::Duration,
 };
 
+use protocol::random::os_random;
 use protocol::{id::Id, public_address::is_public};
-use rand::rngs::OsRng;
 use swarm_client::{Error, error::reason, ssh::describe_failure};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
@@ -141,7 +141,7 @@ impl<'s> Participant<'s> {
             candidates.sort_by_key(|address| is_public(*address));
         }
 
-        let name = Id::random(&mut OsRng).to_string();
+        let name = Id::random(&mut os_random()).to_string();
         Ok(Self { server, name, candidates, answers: BTreeMap::new() })
     }
 

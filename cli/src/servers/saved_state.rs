@@ -7,6 +7,7 @@ use std::{
     path::Path,
 };
 
+use protocol::random::os_random;
 use protocol::{
     id::Id,
     release::Release,
@@ -14,7 +15,6 @@ use protocol::{
     swarm::{Stack, VolumeMove, stack_revision},
     wire::Resource,
 };
-use rand::rngs::OsRng;
 use swarm_client::{Client, Error, context::file_beside, error::reason};
 use tempfile::TempDir;
 
@@ -88,7 +88,7 @@ fn create_folder(parent: &Path, new_release: Release) -> io::Result<TempDir> {
 
 fn write_passphrase(path: &Path) -> io::Result<()> {
     let mut file = file_beside(path)?;
-    writeln!(file, "{}", Id::random(&mut OsRng))?;
+    writeln!(file, "{}", Id::random(&mut os_random()))?;
     file.as_file().sync_all()?;
 
     file.persist(path)?;

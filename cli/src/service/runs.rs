@@ -213,7 +213,7 @@ async fn start(client: &mut Client, flags: &RunFlags) -> Result<StartedRun, Erro
         return Err(Error::usage("-i and -t need a command: name it after `--`"));
     }
 
-    let request_id = Id::random(&mut rand::rngs::OsRng).as_str().to_owned();
+    let request_id = Id::random(&mut protocol::random::os_random()).as_str().to_owned();
 
     let attempt = async |client: &mut Client| {
         retry_on_conflict(async || request_run(client, flags, &request_id).await).await

@@ -152,7 +152,7 @@ pub(super) fn cluster_page(volume: &Volume, names: &NodeNames) -> Page {
     for status in &volume.publish_status {
         let (node, state) = (names.name(&status.node_id), words(status.state().as_str_name()));
         let colon = if status.message.is_empty() { "" } else { ": " };
-        page.field(format!("  {node}"), format!("{state}{colon}{}", &status.message));
+        page.field(format!("  {node}"), format!("{state}{colon}{}", status.message));
     }
     Layout::PAGE.align(&page)
 }

@@ -8,7 +8,8 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Redirect, Response},
 };
-use rand::{Rng, rngs::OsRng};
+use protocol::random::os_random;
+use rand::RngExt;
 use subtle::ConstantTimeEq;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -22,7 +23,7 @@ pub(crate) struct Guard {
 
 impl Guard {
     pub(crate) fn new(address: SocketAddr) -> Self {
-        Self { address, token: format!("{:032x}", OsRng.r#gen::<u128>()) }
+        Self { address, token: format!("{:032x}", os_random().random::<u128>()) }
     }
 
     pub(crate) fn url(&self) -> String {

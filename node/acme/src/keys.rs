@@ -14,7 +14,6 @@ use rcgen::{
 };
 use rustls::{
     client::verify_server_name,
-    crypto::ring::default_provider,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
     server::ParsedCertificate,
     sign::CertifiedKey,
@@ -124,7 +123,7 @@ pub(crate) fn validity_of_secret(host: &str, pem: &str) -> Option<RangeInclusive
     verify_server_name(&ParsedCertificate::try_from(&leaf).ok()?, &name).ok()?;
 
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()?;
-    CertifiedKey::from_der(chain, key, &default_provider()).ok()?;
+    CertifiedKey::from_der(chain, key, &node_os::crypto::provider()).ok()?;
 
     let (_, certificate) = parse_x509_certificate(&leaf).ok()?;
     let validity = certificate.validity();

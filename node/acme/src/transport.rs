@@ -20,7 +20,6 @@ use node_os::{blocking::spawn_blocking, clock::SystemClock, error_chain::error_c
 use protocol::pem_file;
 use rustls::{
     ClientConfig, RootCertStore,
-    crypto::ring::default_provider,
     pki_types::{CertificateDer, pem::PemObject},
 };
 
@@ -127,7 +126,7 @@ async fn tls_config(extra_roots_pem: &str) -> Result<ClientConfig, AcmeError> {
         roots.add_parsable_certificates(extra_roots(extra_roots_pem.as_bytes()));
     }
 
-    let builder = ClientConfig::builder_with_provider(default_provider().into())
+    let builder = ClientConfig::builder_with_provider(node_os::crypto::provider().into())
         .with_safe_default_protocol_versions()
         .map_err(AcmeError::new)?;
     Ok(builder.with_root_certificates(roots).with_no_client_auth())

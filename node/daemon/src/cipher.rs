@@ -9,7 +9,8 @@ use std::cell::{Cell, RefCell, RefMut};
 
 use actors_state::log::Cipher;
 use node_transport::identity::DataKey;
-use rand::{RngCore, rngs::OsRng};
+use protocol::random::os_random;
+use rand::Rng;
 use ring::{
     aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
     hkdf::{HKDF_SHA256, Prk, Salt},
@@ -37,7 +38,7 @@ impl LogCipher {
     pub fn new(data_key: &DataKey) -> Self {
         let root = Salt::new(HKDF_SHA256, PURPOSE).extract(data_key.bytes());
         let mut salt = [0; SALT_LEN];
-        OsRng.fill_bytes(&mut salt);
+        os_random().fill_bytes(&mut salt);
         let key = derive(&root, &salt);
         Self { root, salt, key, sealed_count: Cell::new(0), reading: RefCell::new(None) }
     }

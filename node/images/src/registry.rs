@@ -21,12 +21,12 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use protocol::random::os_random;
 use protocol::{
     cluster_image::MANIFEST_TYPE,
     id::Id,
     swarm::{Blob, StoredImage},
 };
-use rand::rngs::OsRng;
 use subtle::ConstantTimeEq;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -64,7 +64,7 @@ impl<'i> LoopbackRegistry<'i> {
     ) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
-        let password = Id::random(&mut OsRng).to_string();
+        let password = Id::random(&mut os_random()).to_string();
 
         Ok(Self { listener, address, password, is_reached: false.into(), sources, name, image })
     }

@@ -41,8 +41,9 @@ use actors_agent::published_ports::{
 };
 use actors_runtime::supervision::{Address, Tree};
 use node_os::background::supervise;
+use protocol::random::os_random;
 use protocol::{id::TaskId, stop};
-use rand::{Rng, rngs::OsRng};
+use rand::RngExt;
 use tokio::{
     net::TcpSocket,
     sync::watch,
@@ -87,7 +88,7 @@ impl Ingress {
         let state = Arc::new(IngressState::new(config));
         let shared = state.clone();
         let proxy = tree.child("proxy", move |_| IngressProxy::new(shared.clone()));
-        let next_port = Arc::new(AtomicUsize::new(OsRng.gen_range(0..OWN_PORTS.len())));
+        let next_port = Arc::new(AtomicUsize::new(os_random().random_range(0..OWN_PORTS.len())));
         Self { state, proxy, next_port, claims: Arc::new(PortClaims::open()) }
     }
 

@@ -15,11 +15,12 @@ use std::{
 };
 
 use prost::Message;
+use protocol::random::os_random;
 use protocol::{
     overlay::TunnelKey,
     swarm::{NetworkUpdate, OverlayPort},
 };
-use rand::{Rng, rngs::OsRng};
+use rand::RngExt;
 
 use crate::{
     kernel::{Describe, ignore_absent, namespace, router::RouterRecord},
@@ -162,7 +163,7 @@ fn read_or_create_key(path: &Path) -> io::Result<TunnelKey> {
 
     // This needs no lock: if several nodes append a key, all read the first key.
     if file.metadata()?.len() == 0 {
-        file.write_all(&OsRng.r#gen::<TunnelKey>())?;
+        file.write_all(&os_random().random::<TunnelKey>())?;
     }
 
     let mut key = TunnelKey::default();

@@ -47,7 +47,7 @@ pub(crate) fn check(
     };
 
     let is_local_only = address.is_some_and(|address| address.is_loopback());
-    let unforwarded = Some(wanted).filter(|_| !is_local_only && !host::is_forwarding());
+    let unforwarded = (!is_local_only && !host::is_forwarding()).then_some(wanted);
     let unforwarded = Vec::from_iter(unforwarded.into_iter().flatten().map(message));
     let causes = [
         (&state.taken_ports, PORT_TAKEN),

@@ -6,6 +6,7 @@ pub mod background;
 pub mod blocking;
 pub mod clock;
 pub mod companion;
+pub mod crypto;
 pub mod disk_space;
 pub mod error_chain;
 pub mod free_space;

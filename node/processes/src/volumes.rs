@@ -13,8 +13,8 @@ use node_os::{
     mount_table::{MOUNT_TABLE, mounts_below},
 };
 use node_shim::{Claim, ProcessSpec, TaskDirectory};
+use protocol::random::os_random;
 use protocol::{id::Id, local_volume::is_name, swarm::LocalVolume};
-use rand::rngs::OsRng;
 
 /// The beginning of the name of a directory while it is deleted. No volume has such a name.
 const REMOVED: &str = ".removed-";
@@ -97,7 +97,7 @@ impl ProcessVolumes {
             return Err(StorageError::in_use(name, tasks));
         }
         check_unmounted(&path)?;
-        let removed = self.folder.join(format!("{REMOVED}{}", Id::random(&mut OsRng)));
+        let removed = self.folder.join(format!("{REMOVED}{}", Id::random(&mut os_random())));
         fs::rename(&path, &removed).map_err(|error| failed(&path, &error))?;
         let folder = self.folder.clone();
         let deleted = spawn_blocking(move || {

@@ -7,7 +7,7 @@ use protocol::swarm::HttpHost;
 use ring::digest::{SHA256, digest};
 use rustls::{
     ServerConfig,
-    crypto::ring::{Ticketer, default_provider, sign::any_supported_type},
+    crypto::ring::{Ticketer, sign::any_supported_type},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
     server::{ClientHello, ParsedCertificate, ResolvesServerCert},
     sign::CertifiedKey,
@@ -98,7 +98,8 @@ fn read_certificate(host: &str, pem: &[u8]) -> Result<ServedCertificate, &'stati
     let expires_at = fields.validity().not_after.timestamp();
     check_host(leaf, host)?;
 
-    let key = CertifiedKey::from_der(chain, private_key, &default_provider()).or(Err(WRONG_KEY))?;
+    let key = CertifiedKey::from_der(chain, private_key, &node_os::crypto::provider())
+        .or(Err(WRONG_KEY))?;
     Ok(ServedCertificate { key: Arc::new(key), expires_at })
 }
 
@@ -181,7 +182,7 @@ impl TlsSettings {
 }
 
 fn server_config(resolver: impl ResolvesServerCert + 'static) -> io::Result<Arc<ServerConfig>> {
-    let mut config = ServerConfig::builder_with_provider(default_provider().into())
+    let mut config = ServerConfig::builder_with_provider(node_os::crypto::provider().into())
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .with_no_client_auth()

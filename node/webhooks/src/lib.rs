@@ -8,7 +8,7 @@ use std::time::Duration;
 use actors_manager::notifications::traits::{WebhookError, WebhookFuture, Webhooks};
 use node_os::{blocking::spawn_blocking, error_chain::error_chain};
 use reqwest::{Client, RequestBuilder, Url, header::CONTENT_TYPE, redirect::Policy};
-use rustls::{ClientConfig, RootCertStore, crypto::ring::default_provider};
+use rustls::{ClientConfig, RootCertStore};
 use serde_json::json;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -65,7 +65,7 @@ async fn client() -> Result<Client, WebhookError> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(native.map_err(|error| unusable(error.to_string()))?.certs);
 
-    let tls = ClientConfig::builder_with_provider(default_provider().into())
+    let tls = ClientConfig::builder_with_provider(node_os::crypto::provider().into())
         .with_safe_default_protocol_versions()
         .map_err(|error| unusable(error.to_string()))?
         .with_root_certificates(roots)

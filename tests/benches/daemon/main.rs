@@ -30,7 +30,6 @@ const REST: Duration = Duration::from_secs(10);
 const CLIENTS: [usize; 3] = [1, 64, 256];
 
 #[tokio::main(flavor = "current_thread")]
-#[expect(clippy::print_stdout, reason = "it prints what it measured")]
 async fn main() {
     binary();
     let mut starts = Vec::new();

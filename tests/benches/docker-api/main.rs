@@ -1,8 +1,6 @@
 //! Lists of the Docker API: against those of a Docker swarm, and by the number of tasks. Needs root, and what the
 //! tests with an engine need.
 
-#![expect(clippy::print_stdout, reason = "a bench prints its results")]
-
 #[expect(dead_code, reason = "other benches use the rest")]
 #[path = "../common/mod.rs"]
 mod common;

@@ -101,8 +101,13 @@ pub(crate) fn idle_connections(port: u16, root: CertificateDer<'_>) -> Vec<TcpSt
 
     let mut roots = RootCertStore::empty();
     roots.add(root).expect("a root");
-    let config =
-        Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth());
+    let config = Arc::new(
+        ClientConfig::builder_with_provider(node::crypto::provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("ring supports them")
+            .with_root_certificates(roots)
+            .with_no_client_auth(),
+    );
 
     (0..IDLE_CONNECTIONS_MAX).map_while(|_| open_and_use(port, config.clone()).ok()).collect()
 }

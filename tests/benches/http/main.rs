@@ -2,8 +2,6 @@
 //! bench -p tests --bench http` prints the figures. It needs these programs, `wrk` and `h2load`. Our proxy is also
 //! measured with many idle connections and with 1,000 routes.
 
-#![expect(clippy::print_stdout, reason = "it prints what it measured")]
-
 #[path = "../common/mod.rs"]
 #[expect(dead_code, reason = "it needs only the binary")]
 mod common;

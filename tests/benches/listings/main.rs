@@ -44,7 +44,6 @@ struct Cost {
 }
 
 #[tokio::main(flavor = "current_thread")]
-#[expect(clippy::print_stdout, reason = "it prints what it measured")]
 async fn main() {
     binary();
     let mut smallest: Vec<Cost> = Vec::new();

@@ -31,7 +31,6 @@ async fn main() {
 }
 
 /// Prints the processor time, the memory and the network traffic of an idle group.
-#[expect(clippy::print_stdout, reason = "it prints what it measured")]
 async fn idle(group: &Group) {
     let sample = || {
         let cpu: Vec<_> = group.0.iter().map(|manager| cpu_seconds(manager.pid())).collect();
@@ -49,7 +48,6 @@ async fn idle(group: &Group) {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "it prints what it measured")]
 fn print_times(what: &str, all: &[[Duration; 2]], which: usize) {
     let mut all: Vec<_> = all.iter().map(|times| times[which]).collect();
     all.sort_unstable();

@@ -1,8 +1,6 @@
 //! The container network on hosts in network namespaces: its speed against Docker's overlay network, how soon
 //! a healthy task gets traffic, and the cost of one change. Needs root, and what the tests with an engine need.
 
-#![expect(clippy::print_stdout, reason = "a bench prints its results")]
-
 mod changes;
 #[expect(dead_code, reason = "other benches use the rest")]
 #[path = "../common/mod.rs"]

@@ -91,7 +91,6 @@ fn main() {
 }
 
 /// Prints the figures of a run, for its parent process.
-#[expect(clippy::print_stdout, reason = "it is read by the parent")]
 fn report(figures: &Figures) {
     for (name, figure) in figures {
         println!("{name}\t{figure}");
@@ -99,7 +98,6 @@ fn report(figures: &Figures) {
 }
 
 /// Measures a cluster this many times, and prints the median of each figure.
-#[expect(clippy::print_stdout, reason = "it prints what it measured")]
 fn row(way: Way, runs: usize, shape: Shape) {
     let mut figures: BTreeMap<String, Vec<f64>> = BTreeMap::new();
     for _ in 0..runs {

@@ -12,7 +12,7 @@ use protocol::{
         placement_preference::Preference, task_spec::Runtime,
     },
 };
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 
 const NOW: Timestamp = Timestamp { seconds: 1_700_000_000, nanos: 0 };
 
@@ -106,7 +106,7 @@ impl Shape {
         })
     }
 
-    fn node(self, number: usize, random: &mut impl RngCore) -> Node {
+    fn node(self, number: usize, random: &mut impl Rng) -> Node {
         let annotations = wire::Annotations {
             labels: [("rack".to_owned(), format!("r{}", number % RACKS))].into(),
             ..Default::default()

@@ -92,7 +92,6 @@ fn median(mut values: Vec<f64>) -> f64 {
 
 /// Prints the seconds for the small and the large stack. The ratio of the two times shows whether
 /// the time grows faster than the number of services.
-#[expect(clippy::print_stdout, reason = "it prints what it measured")]
 fn print_comparison(what: &str, small: f64, large: f64) {
     let ratio = large / small;
     println!(

@@ -1,7 +1,5 @@
 //! Prints the rows of the table in Markdown. Every figure is the median of its rounds.
 
-#![expect(clippy::print_stdout, reason = "a bench prints its results")]
-
 /// How often the two sides of a comparison take turns.
 pub(crate) const ROUNDS: usize = 5;
 

@@ -2,8 +2,6 @@
 //! `cargo bench -p tests --bench up` prints the figures, or those of the parts that its arguments
 //! name: `daily`, `daily-checked`, `edit`, `unchanged` and `large`. It needs root, Docker Engine and `docker-compose`.
 
-#![expect(clippy::print_stdout, reason = "it prints what it measured")]
-
 #[path = "../common/mod.rs"]
 #[expect(dead_code, reason = "it needs no spec")]
 mod common;

@@ -1,8 +1,6 @@
 //! Compares `volume move` between two workers with `tar` through a pipe, and transfers over a distant link with
 //! plain TCP. `cargo bench -p tests --bench volumes` prints the figures; `-- distant` prints only the latter.
 
-#![expect(clippy::print_stdout, reason = "it prints what it measured")]
-
 #[path = "../common/mod.rs"]
 #[expect(dead_code, reason = "it needs no spec")]
 mod common;

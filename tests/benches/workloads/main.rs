@@ -1,7 +1,5 @@
 //! Measures schedules and waking. `cargo bench -p tests --bench workloads` prints the figures.
 
-#![expect(clippy::print_stdout, reason = "it prints what it measured")]
-
 #[path = "../common/mod.rs"]
 mod common;
 #[path = "../daemon/swarmd.rs"]

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use protocol::{swarm::job_run::Outcome, wire::node_spec::Availability};
-use rand::{Rng, seq::SliceRandom};
+use rand::{RngExt, seq::IndexedRandom};
 
 use super::{
     AutomationWorld, BAD, CRASH, JOB_TIME,
@@ -85,11 +85,11 @@ impl AutomationWorld {
     async fn disturb(&mut self, application: &Application, step: u32) {
         let node = self.pick(&NODES);
         let service = self.pick(&application.services());
-        let amount = self.world.random.gen_range(1..16_u8);
+        let amount = self.world.random.random_range(1..16_u8);
         let version = self.draw_version(service, step);
         let request_number = step / STEPS_PER_REQUEST;
 
-        match (self.world.random.gen_range(0..24), self.world.leader()) {
+        match (self.world.random.random_range(0..24), self.world.leader()) {
             (0, _) => self.world.kill(node),
             (1, _) => self.world.crash_tasks(node),
             (2, _) => _ = self.world.set_availability(node, Availability::Drain).await,

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, ValueEnum};
 use mimalloc::MiMalloc;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use tests::{
     counts::Total,
     fault_plan::FaultCategory,
@@ -96,7 +96,6 @@ fn main() -> ExitCode {
     match answer(&Options::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            #[expect(clippy::print_stderr, reason = "this is a tool")]
             {
                 eprintln!("Error: {error:#}");
             }
@@ -107,7 +106,6 @@ fn main() -> ExitCode {
 
 /// Does what the flags ask for: a report on a compose file, a timed hunt for failing seeds, a story
 /// (a run that draws its faults as it goes), or runs with plans of faults.
-#[expect(clippy::print_stdout, reason = "this is a tool")]
 fn answer(options: &Options) -> Result<()> {
     if options.survival.is_requested() {
         let report = options.survival.report(options.seed.unwrap_or(1))?;
@@ -191,7 +189,6 @@ impl Options {
 }
 
 /// Runs one seed and prints its report.
-#[expect(clippy::print_stdout, reason = "this is a tool")]
 fn replay(options: &Options, seed: u64) -> Result<()> {
     let plan = options.plan(options.family(), seed);
     let (filter, wants_events) =
@@ -244,10 +241,9 @@ fn run_all(options: &Options) -> Result<()> {
 }
 
 /// Runs random seeds until time is up, and shows all failures by checker.
-#[expect(clippy::print_stdout, reason = "this is a tool")]
 fn hunt(options: &Options, minutes: u64) -> Result<()> {
     // Small enough to be typed, and far enough from the last seed.
-    let from = options.from.unwrap_or_else(|| StdRng::from_entropy().gen_range(1..1 << 40));
+    let from = options.from.unwrap_or_else(|| rand::make_rng::<StdRng>().random_range(1..1 << 40));
     println!("seeds from {from}");
 
     let seeds = options.seeds.unwrap_or(u64::MAX);
@@ -277,7 +273,6 @@ fn hunt(options: &Options, minutes: u64) -> Result<()> {
 
 /// Runs a story (a run without a plan of faults) for up to `seeds` seeds, beginning with `from`,
 /// until `time` is over. Prints one line for each seed that fails.
-#[expect(clippy::print_stdout, reason = "this is a tool")]
 fn run_story(story: Story, from: u64, seeds: u64, time: Duration) -> Result<()> {
     let runs = story.hunt(from, seeds, time);
     let flag = format!("--story {story:?}").to_lowercase();
@@ -294,7 +289,6 @@ fn run_story(story: Story, from: u64, seeds: u64, time: Duration) -> Result<()> 
     Ok(())
 }
 
-#[expect(clippy::print_stdout, reason = "this is a tool")]
 #[expect(clippy::disallowed_methods, reason = "how many seeds a minute takes is only printed")]
 fn run_seeds(options: &Options, hunt: &Hunt) -> Catch {
     let began = Instant::now();
@@ -315,14 +309,12 @@ fn timing(lasted: Duration, took: Duration) -> String {
 }
 
 /// Prints a failure and the events before it, and returns the error of the command.
-#[expect(clippy::print_stdout, reason = "this is a tool")]
 fn report_failure(seed: u64, flags: &str, failure: &Failure) -> anyhow::Error {
     println!("{failure}");
     anyhow::anyhow!("seed {seed} has failed; `just sim {seed}{flags} --shrink` makes it shorter")
 }
 
 /// Prints the lines of a file for `--check`.
-#[expect(clippy::print_stdout, reason = "this is a tool")]
 fn record(seeds: &[u64]) -> Result<()> {
     for seed in seeds {
         println!("{seed}\t{:016x}", trace_of(*seed)?);
@@ -331,7 +323,6 @@ fn record(seeds: &[u64]) -> Result<()> {
 }
 
 /// Compares the traces of a file with those of this build.
-#[expect(clippy::print_stdout, reason = "this is a tool")]
 fn check(file: &str) -> Result<()> {
     let text = fs::read_to_string(file).with_context(|| format!("{file} cannot be read"))?;
     for line in text.lines() {

@@ -10,7 +10,7 @@ use actors::{
     store::View,
 };
 use protocol::objects::Task;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{DataNode, DataWorld};
 
@@ -100,7 +100,7 @@ impl DataWorld {
     /// Lets each running process append a random row to its volumes on its own worker. Tracked
     /// volumes are then expected to have that row.
     fn write_row(&mut self) {
-        let row: u8 = self.random.r#gen();
+        let row: u8 = self.random.random();
 
         for node in self.nodes.values() {
             let running = node.machine.running();

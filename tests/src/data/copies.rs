@@ -10,7 +10,7 @@ use protocol::{
     swarm::BindVolumeRequest,
     wire,
 };
-use rand::{Rng, seq::SliceRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use tokio::time::{Instant, sleep};
 
 use super::{DataWorld, NODES, TICK};
@@ -56,7 +56,7 @@ impl CopyStory {
     async fn disturb(&mut self) {
         let node = *NODES.choose(&mut self.world.random).expect("there are workers");
 
-        match (self.world.random.gen_range(0..14), self.world.leader()) {
+        match (self.world.random.random_range(0..14), self.world.leader()) {
             (0, _) => self.world.kill(node),
             (1, _) => self.world.crash_tasks(node),
             (2, Some(leader)) => self.world.cut_power(leader),
@@ -96,7 +96,7 @@ impl CopyStory {
         let host = self.recover().await;
         self.world.crash_tasks(&host);
         self.world.disk(&host).delete(VOLUME);
-        if self.world.random.r#gen() {
+        if self.world.random.random() {
             self.world.disk(&host).replace(VOLUME, Vec::new());
         }
         self.watch(20).await;

@@ -2,7 +2,7 @@
 //! singleton must never run twice (DATA-3), and a database must keep its rows and its single writer.
 
 use actors::agent::simulated::EngineFault;
-use rand::seq::SliceRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::{DataWorld, NODES};
 use crate::run::simulate;

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use protocol::{swarm::BindVolumeRequest, wire::node_spec::Availability};
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::mpsc;
 
 use super::{DataWorld, NODES};
@@ -53,7 +53,7 @@ pub fn run(seed: u64) -> usize {
         let mut database_hosts = BTreeSet::new();
         for step in 1..STEPS {
             world.disturb(&application(image, step)).await;
-            let seconds = PAUSE_SECONDS[world.random.gen_range(0..PAUSE_SECONDS.len())];
+            let seconds = PAUSE_SECONDS[world.random.random_range(0..PAUSE_SECONDS.len())];
             world.watch(seconds).await;
 
             let host = world.hosts("a_db.1");
@@ -74,10 +74,10 @@ impl DataWorld {
     /// numbers a match arm covers, the likelier its step is. The results of requests are ignored,
     /// because an active fault may let any request fail.
     async fn disturb(&mut self, next_compose_file: &str) {
-        let node = NODES[self.random.gen_range(0..NODES.len())];
+        let node = NODES[self.random.random_range(0..NODES.len())];
         let leader = self.leader();
 
-        match (self.random.gen_range(0..21), leader) {
+        match (self.random.random_range(0..21), leader) {
             (0..=1, _) => self.kill(node),
             (2, _) => self.crash_tasks(node),
             (3, _) => self.disk(node).is_full.set(true),

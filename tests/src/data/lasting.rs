@@ -14,7 +14,7 @@ use protocol::{
     overlay::DataPath,
     wire::{Annotations, NetworkSpec},
 };
-use rand::{Rng, seq::SliceRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use tokio::sync::watch;
 
 use super::{DataWorld, NODES, description};
@@ -106,7 +106,7 @@ impl DataWorld {
 
     async fn disturb_containers(&mut self, next_project: &str) {
         let node = *NODES.choose(&mut self.random).expect("there are workers");
-        match self.random.gen_range(0..10) {
+        match self.random.random_range(0..10) {
             0..=1 => self.crash_with_survivors(node),
             2..=3 => {
                 self.crash_with_survivors(node);

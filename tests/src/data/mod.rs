@@ -39,7 +39,7 @@ use protocol::{
     swarm::NetworkReport,
     wire::{self, node_spec::Availability},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -220,7 +220,7 @@ impl DataWorld {
             store,
             broker,
             now: Timestamp::default(),
-            random: StdRng::seed_from_u64(self.random.r#gen()),
+            random: StdRng::seed_from_u64(self.random.random()).into(),
         })
     }
 

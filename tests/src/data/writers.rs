@@ -2,7 +2,7 @@
 //! have two writers on a worker (DATA-6), and two services that share a volume must keep running.
 
 use actors::control::logic::{service, task};
-use rand::{Rng, seq::SliceRandom};
+use rand::{RngExt, seq::IndexedRandom};
 
 use super::{DataWorld, NODES};
 use crate::run::simulate;
@@ -105,7 +105,7 @@ impl DataWorld {
     async fn disturb_database(&mut self, database: &mut Database) {
         let node = *NODES.choose(&mut self.random).expect("there are workers");
 
-        match (self.random.gen_range(0..13), self.leader()) {
+        match (self.random.random_range(0..13), self.leader()) {
             (0..=2, _) => database.name = NAMES.choose(&mut self.random).expect("there are names"),
             (3, _) => database.version += 1,
             (4, _) => database.replicas = 0,

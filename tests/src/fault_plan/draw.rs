@@ -3,7 +3,11 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{
+    RngExt, SeedableRng,
+    rngs::StdRng,
+    seq::{IndexedRandom, SliceRandom},
+};
 
 use super::{
     Change, Crash, CutDirection, DiskOperation, Fault, FaultCategory, FaultKind, FaultStart,
@@ -39,7 +43,7 @@ pub fn draw(seed: u64, time: Duration, targets: &Targets, kinds: &[FaultCategory
     let mut group = Group::of_founders(targets);
     let (mut faults, mut millis) = (Vec::new(), 0);
     loop {
-        millis += random.gen_range(200..2_500);
+        millis += random.random_range(200..2_500);
         let Ok((kind, _)) = weighed.choose_weighted(&mut random, |(_, weight)| *weight) else {
             return faults;
         };
@@ -52,8 +56,8 @@ pub fn draw(seed: u64, time: Duration, targets: &Targets, kinds: &[FaultCategory
 
 /// Draws a fault in which the syncs of a member take long, or sometimes do not return at all.
 fn slow_or_hung_disk(random: &mut StdRng, at: FaultStart, member: u64) -> Fault {
-    let sync_millis = random.gen_range(10..200)..random.gen_range(300..1_500);
-    let fault_millis: u64 = random.gen_range(500..6_000);
+    let sync_millis = random.random_range(10..200)..random.random_range(300..1_500);
+    let fault_millis: u64 = random.random_range(500..6_000);
 
     // The random duration also serves as the draw for whether the disk hangs.
     if fault_millis.is_multiple_of(HUNG_DISK_INTERVAL) {
@@ -79,27 +83,27 @@ impl Group {
         let member = any(random, &self.members);
         match kind {
             FaultCategory::Crash => {
-                let crash = if random.gen_bool(0.7) { Crash::Power } else { Crash::Process };
+                let crash = if random.random_bool(0.7) { Crash::Power } else { Crash::Process };
                 // Sometimes all members crash, as when a room loses power.
-                let all = random.gen_bool(0.15);
+                let all = random.random_bool(0.15);
                 let members = if all { self.members.clone() } else { BTreeSet::from([member]) };
-                at.lasting(random.gen_range(10..4_000)).crash(members, crash)
+                at.lasting(random.random_range(10..4_000)).crash(members, crash)
             }
             FaultCategory::PowerCut => {
-                let changes = random.gen_range(1..40);
-                at.lasting(random.gen_range(300..4_000)).power_cut(member, changes)
+                let changes = random.random_range(1..40);
+                at.lasting(random.random_range(300..4_000)).power_cut(member, changes)
             }
             FaultCategory::Partition => {
                 let ways =
                     [CutDirection::Both, CutDirection::Both, CutDirection::In, CutDirection::Out];
                 let way = *ways.choose(random).expect("there are some");
-                at.lasting(random.gen_range(300..6_000)).partition(self.minority(random), way)
+                at.lasting(random.random_range(300..6_000)).partition(self.minority(random), way)
             }
             FaultCategory::Weather => {
-                at.lasting(random.gen_range(500..6_000)).weather(NetworkQuality {
-                    delay_millis_max: random.gen_range(5..400),
-                    lost_percent: random.gen_range(0..30),
-                    repeated_percent: random.gen_range(0..20),
+                at.lasting(random.random_range(500..6_000)).weather(NetworkQuality {
+                    delay_millis_max: random.random_range(5..400),
+                    lost_percent: random.random_range(0..30),
+                    repeated_percent: random.random_range(0..20),
                 })
             }
             FaultCategory::SlowDisk => slow_or_hung_disk(random, at, member),
@@ -111,10 +115,10 @@ impl Group {
                     DiskOperation::Sync,
                 ];
                 let operation = *operations.choose(random).expect("there are some");
-                at.lasting(random.gen_range(100..3_000)).broken_disk(member, operation)
+                at.lasting(random.random_range(100..3_000)).broken_disk(member, operation)
             }
             FaultCategory::Death => {
-                let when = if random.gen_bool(0.5) {
+                let when = if random.random_bool(0.5) {
                     PanicPoint::BeforeHandling
                 } else {
                     PanicPoint::AfterHandling
@@ -128,7 +132,7 @@ impl Group {
             FaultCategory::Silence => silence(random, at, targets),
             FaultCategory::Clock => clocks(random, at, member, targets),
             FaultCategory::Exits => at.exits(
-                random.gen_range(1..3),
+                random.random_range(1..3),
                 *[0, 1, 137].choose(random).expect("there are some"),
             ),
         }
@@ -137,7 +141,7 @@ impl Group {
     fn change(&mut self, random: &mut StdRng, targets: &Targets) -> Change {
         let size = self.members.len() - self.leaders_gone;
         let (least, most) = (targets.members as usize, targets.machines as usize);
-        match random.gen_range(0..10) {
+        match random.random_range(0..10) {
             0..=2 if size < most => self.joins(random, targets),
             3..=5 if size > least => {
                 let member = any(random, &self.members);
@@ -176,7 +180,7 @@ impl Group {
         let most = (self.members.len().max(3) - 1) / 2;
         let mut members: Vec<_> = self.members.iter().copied().collect();
         members.shuffle(random);
-        members.into_iter().take(random.gen_range(1..=most)).collect()
+        members.into_iter().take(random.random_range(1..=most)).collect()
     }
 }
 
@@ -184,23 +188,24 @@ impl Group {
 fn silence(random: &mut StdRng, at: FaultStart, targets: &Targets) -> Fault {
     let mut agents: Vec<_> = (1..=targets.agents).collect();
     agents.shuffle(random);
-    let is_mass = random.gen_bool(0.4);
-    let count = if is_mass { agents.len() - 1 } else { random.gen_range(1..=2) };
+    let is_mass = random.random_bool(0.4);
+    let count = if is_mass { agents.len() - 1 } else { random.random_range(1..=2) };
     agents.truncate(count);
-    at.lasting(random.gen_range(1_000..45_000)).silence(agents.into_iter().collect::<BTreeSet<_>>())
+    at.lasting(random.random_range(1_000..45_000))
+        .silence(agents.into_iter().collect::<BTreeSet<_>>())
 }
 
 /// Moves all clocks forward, or the clock of one machine away from the others.
 fn clocks(random: &mut StdRng, at: FaultStart, member: u64, targets: &Targets) -> Fault {
-    if random.gen_bool(0.6) {
+    if random.random_bool(0.6) {
         let all: BTreeSet<_> = (1..=targets.machines).collect();
-        at.clock(all, random.gen_range(300..1_500))
+        at.clock(all, random.random_range(300..1_500))
     } else {
-        at.clock([member], random.gen_range(-120..120))
+        at.clock([member], random.random_range(-120..120))
     }
 }
 
 fn any(random: &mut StdRng, of: &BTreeSet<u64>) -> u64 {
-    let drawn = random.gen_range(0..of.len());
+    let drawn = random.random_range(0..of.len());
     of.iter().copied().nth(drawn).expect("there are some")
 }

@@ -28,7 +28,7 @@ use protocol::{
         assignments_message::Type, update_volume_status_request::VolumeStatusUpdate,
     },
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
     sync::mpsc::Receiver,
     task::JoinHandle,
@@ -232,7 +232,7 @@ struct SessionEnded;
 impl AgentRunner {
     async fn run(mut self) {
         loop {
-            let pause = self.random.gen_range(RETRY_DELAY);
+            let pause = self.random.random_range(RETRY_DELAY);
             sleep(Duration::from_millis(pause)).await;
             if self.fleet.is_silent(&self.id) {
                 continue;
@@ -354,7 +354,7 @@ impl AgentRunner {
     }
 
     fn next_step(&mut self) -> Instant {
-        Instant::now() + Duration::from_millis(self.random.gen_range(STEP))
+        Instant::now() + Duration::from_millis(self.random.random_range(STEP))
     }
 
     fn heartbeat(&self, session: &Session) -> Result<Duration, SessionEnded> {
@@ -434,7 +434,7 @@ impl AgentRunner {
 
     /// Sometimes repeats an old status report of a task.
     async fn repeat_old(&mut self, session: &Session) -> Result<(), SessionEnded> {
-        if self.random.gen_range(0..100) >= LATE_PERCENT {
+        if self.random.random_range(0..100) >= LATE_PERCENT {
             return Ok(());
         }
         let running = self.fleet.change(&self.id, |agent| {

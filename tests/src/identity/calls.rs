@@ -17,7 +17,7 @@ use actors::{
 };
 use prost_types::Timestamp;
 use protocol::rpc::{self, Rpc};
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use tokio::time::sleep;
 
 use super::Identity;
@@ -67,7 +67,7 @@ pub async fn call(
     // The leader calls itself.
     let leads =
         |machine: &&RefCell<SimulatedMachine>| machine.borrow().id == from && is_leader(machine);
-    let drawn = random.gen_range(0..managers.len());
+    let drawn = random.random_range(0..managers.len());
     let first = managers.iter().copied().find(leads).unwrap_or(managers[drawn]);
     let first_id = first.borrow().id;
     if first_id != from {

@@ -21,7 +21,7 @@ use protocol::{
         NodeDescription, NodeRole, issuance_status::State,
     },
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -89,7 +89,7 @@ pub async fn run(cluster: Cluster, id: u64, seed: u64) {
         expected: None,
     };
     loop {
-        let pause = runner.random.gen_range(POLL_INTERVAL);
+        let pause = runner.random.random_range(POLL_INTERVAL);
         sleep(Duration::from_millis(pause)).await;
         runner.look().await;
     }
@@ -292,13 +292,13 @@ pub async fn asked(
         }
     }
     let admitted = admitted.ok()?;
-    let key = format!("k{:08x}", random.r#gen::<u32>());
+    let key = format!("k{:08x}", random.random::<u32>());
     let request = IssueNodeCertificateRequest {
         csr: key.clone().into_bytes().into(),
         token: token.to_owned(),
         ..Default::default()
     };
-    let (caller, mut drawn) = (admitted.caller, StdRng::from_rng(random).expect("it never fails"));
+    let (caller, mut drawn) = (admitted.caller, StdRng::from_rng(random));
     let issued = admitted.store.transact(move |tx| issue(tx, &caller, request, &mut drawn));
     match timeout(RESPONSE_TIMEOUT, issued).await.ok()? {
         Ok(issued) => Some(Ok((issued.node_id.into(), key))),

@@ -20,7 +20,7 @@ use protocol::{
     id::NodeId,
     wire::{JoinTokens, KeyRotation, NodeRole, NodeSpec},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{calls::call, machine_runner};
@@ -53,7 +53,7 @@ pub async fn operate(cluster: Cluster, oracle: Oracle, seed: u64, end: Instant) 
     let random = StdRng::seed_from_u64(seed ^ 0x57e7);
     let mut operator = NodeOperator { cluster, oracle, random, tokens: Vec::new(), tries: 0 };
     while Instant::now() < end {
-        let pause = operator.random.gen_range(300..2_000);
+        let pause = operator.random.random_range(300..2_000);
         sleep(Duration::from_millis(pause)).await;
         let Some((store, _)) = operator.cluster.leader() else { continue };
         operator.act(&store).await;
@@ -63,7 +63,7 @@ pub async fn operate(cluster: Cluster, oracle: Oracle, seed: u64, end: Instant) 
 impl NodeOperator {
     async fn act(&mut self, store: &Store) {
         self.renew_other_nodes(store).await;
-        match self.random.gen_range(0..16) {
+        match self.random.random_range(0..16) {
             0..=2 => self.let_join(store).await,
             3..=6 => self.change_role(store).await,
             7 => self.remove(store).await,
@@ -83,7 +83,7 @@ impl NodeOperator {
         let outside: Vec<_> = outside.collect();
         let Some(id) = outside.choose(&mut self.random).copied() else { return };
         let Some(JoinTokens { manager, worker }) = tokens_of(&store.view()) else { return };
-        let token = if self.random.gen_bool(0.7) { manager } else { worker };
+        let token = if self.random.random_bool(0.7) { manager } else { worker };
         self.join(id, &token).await;
     }
 
@@ -146,9 +146,9 @@ impl NodeOperator {
         // A leader that has just been elected creates the cluster first.
         let Some(before) = tokens_of(&store.view()) else { return };
         let now = self.cluster.member(1).borrow().clock().now();
-        let mut random = StdRng::from_rng(&mut self.random).expect("it never fails");
+        let mut random = StdRng::from_rng(&mut self.random);
         let (worker_join_token, manager_join_token) =
-            if random.gen_bool(0.5) { (true, false) } else { (false, true) };
+            if random.random_bool(0.5) { (true, false) } else { (false, true) };
         let rotation = KeyRotation { worker_join_token, manager_join_token, ..Default::default() };
         let rotated = self.written(store, move |tx| {
             let cluster = tx.default_cluster().expect("the view has it").clone();
@@ -198,7 +198,7 @@ impl NodeOperator {
     async fn rotate_root(&mut self, store: &Store) {
         let Some(stored) = store.view().default_cluster().cloned() else { return };
         let is_replaced = stored.root_ca.root_rotation.is_some();
-        if is_replaced && self.random.gen_bool(0.8) {
+        if is_replaced && self.random.random_bool(0.8) {
             return;
         }
         self.tries += 1;
@@ -209,7 +209,7 @@ impl NodeOperator {
         let now = self.cluster.member(1).borrow().clock().now();
         let valid = ValidCluster::try_from(Some(spec)).expect("it is stored");
         let valid = valid.with_root_of(&stored, &FakeSigner, &now).await.expect("the root is new");
-        let mut random = StdRng::from_rng(&mut self.random).expect("it never fails");
+        let mut random = StdRng::from_rng(&mut self.random);
         let started = self.written(store, move |tx| {
             let (id, version) = (stored.id.as_str(), stored.meta.version);
             settings::update(tx, id, version, valid, KeyRotation::default(), now, &mut random)
@@ -230,7 +230,7 @@ impl NodeOperator {
         let old = self.tokens.choose(&mut self.random).cloned();
         let token = old.unwrap_or_else(|| "SWMTKN-1-no-token".to_owned());
         if tokens::is_void(&self.cluster, &token) {
-            let id = self.random.gen_range(1..=MACHINES);
+            let id = self.random.random_range(1..=MACHINES);
             self.join_with_invalid_token(id, &token).await;
         }
     }
@@ -249,7 +249,7 @@ impl NodeOperator {
         let is_void = removed::is_void(&cluster, &identity);
         self.tries += 1;
         let name = format!("haunt-{}", self.tries);
-        if self.random.gen_bool(0.3) && is_void {
+        if self.random.random_bool(0.3) && is_void {
             let leader = cluster.leading().map(|leader| leader.borrow().id);
             let asked = call(&cluster, id, JOIN, Some(&identity), &mut self.random).await;
             // A former leader that is cut off may authorize the call, but cannot change anything.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::time::sleep;
 
 use super::{ImageWorld, disks::DiskCondition};
@@ -56,7 +56,7 @@ pub(crate) fn run(seed: u64) -> usize {
             world.watch(Duration::from_millis(*pause)).await;
         }
 
-        let lost = random.gen_range(1..=FOUNDERS);
+        let lost = random.random_range(1..=FOUNDERS);
         world.crash(lost);
         world.lose_blobs(lost);
 
@@ -73,10 +73,10 @@ pub(crate) fn run(seed: u64) -> usize {
 
 async fn take_random_step(world: &mut ImageWorld, random: &mut StdRng) {
     let (step, _) = WEIGHTS.choose_weighted(random, |(_, weight)| *weight).expect("valid weights");
-    let manager = random.gen_range(1..=FOUNDERS);
+    let manager = random.random_range(1..=FOUNDERS);
 
     match *step {
-        ImageStep::Push => world.push(random.gen_range(0..LAYERS)),
+        ImageStep::Push => world.push(random.random_range(0..LAYERS)),
         ImageStep::Remove => world.remove_newest(),
         ImageStep::Crash => world.crash(manager),
         ImageStep::CutOff => world.cut_off(manager),

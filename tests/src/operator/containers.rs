@@ -11,7 +11,7 @@ use protocol::{
         endpoint_spec::ResolutionMode,
     },
 };
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 /// The IDs and names of the networks.
 const NETWORKS: [&str; 3] = ["front", "back", "data"];
@@ -21,21 +21,21 @@ const TARGET_PORTS: [u32; 2] = [80, 443];
 
 /// Makes most specs those of containers, with any of the networks and ports.
 pub(super) fn draw(random: &mut StdRng, spec: &mut ServiceSpec) {
-    if random.gen_bool(0.15) {
+    if random.random_bool(0.15) {
         return;
     }
     let task = spec.task.get_or_insert_default();
     if let Some(container) = task.container_mut() {
         "web".clone_into(&mut container.image);
     }
-    let networks = NETWORKS.into_iter().filter(|_| random.gen_bool(0.4));
+    let networks = NETWORKS.into_iter().filter(|_| random.random_bool(0.4));
     let attach = |id: &str| NetworkAttachmentConfig { target: id.into(), ..Default::default() };
     task.networks = networks.map(attach).collect();
     let endpoint = spec.endpoint.get_or_insert_default();
-    if random.gen_bool(0.25) {
+    if random.random_bool(0.25) {
         return endpoint.set_mode(ResolutionMode::Dnsrr);
     }
-    let ports = TARGET_PORTS.into_iter().filter(|_| random.gen_bool(0.4));
+    let ports = TARGET_PORTS.into_iter().filter(|_| random.random_bool(0.4));
     endpoint
         .ports
         .extend(ports.map(|target_port| PortConfig { target_port, ..Default::default() }));

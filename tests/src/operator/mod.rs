@@ -30,7 +30,7 @@ use protocol::{
     objects::{self, Node},
     wire::{self, Annotations, ServiceSpec, node_spec::Availability, update_status::UpdateState},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::time::{Instant, sleep};
 
 use self::specs::ServiceShape;
@@ -97,7 +97,7 @@ async fn operate_services(cluster: Cluster, oracle: Oracle, seed: u64, end: Inst
 
     let mut is_admitted = false;
     while Instant::now() < end {
-        let pause = operator.random.gen_range(200..2_000);
+        let pause = operator.random.random_range(200..2_000);
         sleep(Duration::from_millis(pause)).await;
         let Some((store, _)) = operator.cluster.leader() else { continue };
         // The first leader has not created the cluster yet.
@@ -130,12 +130,12 @@ pub async fn resume_updates(cluster: &Cluster, oracle: &Oracle) {
 impl ServiceOperator {
     async fn act(&mut self, store: &Store) {
         self.revision += 1;
-        let drawn = self.random.gen_range(0..23);
+        let drawn = self.random.random_range(0..23);
         let is_new = drawn < 6 && self.services.len() < SERVICES_MAX;
         if is_new || self.services.is_empty() {
             return self.create(store).await;
         }
-        let position = self.random.gen_range(0..self.services.len());
+        let position = self.random.random_range(0..self.services.len());
         let (name, shape) = self.services[position].clone();
         match drawn {
             0..=8 => {
@@ -149,7 +149,7 @@ impl ServiceOperator {
                 self.update(store, &name, "force update of", force).await;
             }
             10..=11 => {
-                let to = self.random.gen_range(0..=specs::REPLICAS_MAX);
+                let to = self.random.random_range(0..=specs::REPLICAS_MAX);
                 let scale = move |stored: &mut ServiceSpec| specs::scale(stored, to);
                 if self.update(store, &name, "scale", scale).await {
                     self.cluster.counts.count("seen: service scaled");
@@ -293,8 +293,8 @@ impl ServiceOperator {
         let availability = availabilities.choose(&mut self.random).copied().unwrap_or_default();
         let zone = ZONES.choose(&mut self.random).copied().unwrap_or_default();
         // The leader adds its own time.
-        let seconds = self.random.gen_range(DRAIN_SECONDS);
-        let deadline = self.random.gen_bool(0.5).then_some(Timestamp { seconds, nanos: 0 });
+        let seconds = self.random.random_range(DRAIN_SECONDS);
+        let deadline = self.random.random_bool(0.5).then_some(Timestamp { seconds, nanos: 0 });
         let what = format!("change {id} to {availability:?} in zone {zone}");
         let change = move |tx: &mut Transaction| {
             let node = nodes::get(tx, id.as_str())?.clone();

@@ -14,7 +14,7 @@ use protocol::{
         update_config::{FailureAction, UpdateOrder},
     },
 };
-use rand::{Rng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 
 use crate::ending::variable;
 
@@ -77,13 +77,13 @@ impl ServiceShape {
             | Self::WithHostPort
             | Self::Spread
             | Self::Zoned => {
-                let replicas = random.gen_range(0..=REPLICAS_MAX);
+                let replicas = random.random_range(0..=REPLICAS_MAX);
                 Mode::Replicated(ReplicatedService { replicas })
             }
             Self::Global => Mode::Global(GlobalService {}),
             Self::ReplicatedJob => Mode::ReplicatedJob(ReplicatedJob {
-                max_concurrent: random.gen_range(0..3),
-                total_completions: random.gen_range(1..=REPLICAS_MAX),
+                max_concurrent: random.random_range(0..3),
+                total_completions: random.random_range(1..=REPLICAS_MAX),
             }),
             Self::GlobalJob => Mode::GlobalJob(GlobalJob {}),
         }
@@ -100,7 +100,7 @@ impl ServiceShape {
             | Self::ReplicatedJob
             | Self::Spread => None,
         };
-        let strategy = match random.gen_bool(0.2) {
+        let strategy = match random.random_bool(0.2) {
             true => PlacementStrategy::Binpack,
             false => PlacementStrategy::Default,
         };
@@ -129,8 +129,8 @@ pub(super) fn draw(
     {
         "web".clone_into(&mut container.image);
     }
-    if random.gen_bool(0.3) {
-        let window = random.gen_bool(0.5).then(|| seconds(20));
+    if random.random_bool(0.3) {
+        let window = random.random_bool(0.5).then(|| seconds(20));
         let restart = task.restart.get_or_insert_default();
         *restart = RestartPolicy { max_attempts: 2, window, ..*restart };
     }
@@ -148,8 +148,8 @@ pub(super) fn draw(
         spec.endpoint = Some(EndpointSpec { ports: vec![port], ..Default::default() });
     }
     if ![ServiceShape::ReplicatedJob, ServiceShape::GlobalJob].contains(&shape) {
-        spec.update = random.gen_bool(0.9).then(|| update_settings(random));
-        spec.rollback = random.gen_bool(0.7).then(|| update_settings(random));
+        spec.update = random.random_bool(0.9).then(|| update_settings(random));
+        spec.rollback = random.random_bool(0.7).then(|| update_settings(random));
     }
     spec
 }
@@ -157,7 +157,7 @@ pub(super) fn draw(
 /// One, two or all three of the resources that a task can reserve.
 fn reservations(random: &mut StdRng) -> Resources {
     let Resources { nano_cpus, memory_bytes, generic } = resources(1);
-    let kinds = random.gen_range(1..8);
+    let kinds = random.random_range(1..8);
     Resources {
         nano_cpus: if kinds & 1 == 0 { 0 } else { nano_cpus },
         memory_bytes: if kinds & 2 == 0 { 0 } else { memory_bytes },
@@ -185,9 +185,9 @@ fn update_settings(random: &mut StdRng) -> UpdateConfig {
         delay: Some(seconds(delay)),
         failure_action: actions.choose(random).copied().unwrap_or_default().into(),
         monitor: Some(seconds(2)),
-        max_failure_ratio: if random.gen_bool(0.3) { 0.5 } else { 0.0 },
+        max_failure_ratio: if random.random_bool(0.3) { 0.5 } else { 0.0 },
         order: orders.choose(random).copied().unwrap_or_default().into(),
-        progress_deadline: random.gen_bool(0.2).then(|| seconds(20)),
+        progress_deadline: random.random_bool(0.2).then(|| seconds(20)),
     }
 }
 

@@ -11,7 +11,7 @@ use actors::{
     store::{Store, Transaction},
 };
 use protocol::swarm::{RolloutOptions, Stack, rollout_options::Wait};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 
 use super::{attempt, now};
@@ -41,7 +41,7 @@ pub(super) async fn operate(cluster: Cluster, oracle: Oracle, seed: u64, end: In
     // The arbitrary constant gives this operator other random numbers than the seed's other users.
     let mut random = StdRng::seed_from_u64(seed ^ 0x57ac);
     for revision in 1.. {
-        let pause = Duration::from_millis(random.gen_range(REQUEST_DELAY));
+        let pause = Duration::from_millis(random.random_range(REQUEST_DELAY));
         if Instant::now() + pause >= end {
             return;
         }
@@ -70,7 +70,7 @@ async fn make_request(
     let now = now(cluster);
     let deploy = move |tx: &mut Transaction| deployment.submit(tx, now);
 
-    match random.gen_range(0..10) {
+    match random.random_range(0..10) {
         0 => attempt(cluster, oracle, store, "remove the stack", remove_services).await,
         1..=3 => {
             let roll_back = move |tx: &mut Transaction| match tx.state_version::<Stack>(STACK) {
@@ -95,8 +95,8 @@ fn remove_services(tx: &mut Transaction) -> Result<(), Error> {
 fn draw_deployment(random: &mut StdRng, revision: u64) -> Deployment {
     let stack = stacks::parse(STACK, &draw_file(random, revision)).expect("the file is valid");
     let options = RolloutOptions {
-        wait: random.gen_range(Wait::Dependencies as i32..=Wait::All as i32),
-        rollback_on_failure: random.gen_bool(0.5),
+        wait: random.random_range(Wait::Dependencies as i32..=Wait::All as i32),
+        rollback_on_failure: random.random_bool(0.5),
         timeout_seconds: 30,
     };
     Deployment::new(&stack, options)
@@ -110,13 +110,13 @@ fn draw_file(random: &mut StdRng, revision: u64) -> String {
 
     // A variable such as `REVISION=3` makes the specs of each revision differ.
     let keys = format!("image: host, command: x, environment: [{}]", variable(revision));
-    let (ports_of_a, ports_of_b) = if random.gen_bool(0.5) { (PORT, "") } else { ("", PORT) };
+    let (ports_of_a, ports_of_b) = if random.random_bool(0.5) { (PORT, "") } else { ("", PORT) };
 
     let mut text = format!(
         "services:\n job: {{{keys}}}\n a: {{{keys}, ports: [{ports_of_a}], \
          depends_on: {{job: {{condition: service_completed_successfully}}}}}}\n"
     );
-    if random.gen_bool(0.7) {
+    if random.random_bool(0.7) {
         text += &format!(" b: {{{keys}, ports: [{ports_of_b}], depends_on: [a]}}");
     }
     text

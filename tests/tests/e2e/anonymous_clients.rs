@@ -19,8 +19,8 @@ use node::{
     remote::error_chain,
 };
 use prost_types::Timestamp;
+use protocol::random::os_random;
 use protocol::token::JoinToken;
-use rand::rngs::OsRng;
 use rcgen::KeyPair;
 use tokio::runtime::Builder;
 
@@ -72,7 +72,7 @@ fn node_with_a_wrong_token_cannot_join() {
     let rotated = swarm::token(&manager, "worker");
     manager.swarmctl("cluster update default --rotate-join-token worker");
     let digest = token.parse::<JoinToken>().expect("a token").digest;
-    let guessed = JoinToken::generate(digest, &mut OsRng).to_string();
+    let guessed = JoinToken::generate(digest, &mut os_random()).to_string();
     for wrong in [&rotated, &guessed] {
         let line = refused(&manager, wrong);
         let expected = "A valid join token is necessary to join this cluster";

@@ -18,7 +18,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use crate::daemon::{Daemon, eventually, now, processes_with, swarmctl};
 
@@ -64,7 +64,7 @@ impl Operator<'_> {
         self.changes += 1;
         let names: Vec<_> = self.services.keys().cloned().collect();
         let some = names.choose(&mut self.random).cloned();
-        match (self.random.gen_range(0..8), some) {
+        match (self.random.random_range(0..8), some) {
             (0, _) if names.len() > 2 => {
                 self.ask("node drain node-1", "already");
                 self.pause(0..=1_500);
@@ -76,7 +76,7 @@ impl Operator<'_> {
                 self.wanted(&name).argument = argument;
             }
             (3 | 4, Some(name)) => {
-                let replicas = self.random.gen_range(0..=5);
+                let replicas = self.random.random_range(0..=5);
                 self.ask(&format!("service update {name} --replicas {replicas}"), UNCHANGED);
                 self.wanted(&name).replicas = replicas;
             }
@@ -92,7 +92,7 @@ impl Operator<'_> {
     fn create(&mut self) {
         self.names += 1;
         let (name, argument) = (format!("s{}", self.names), self.new_argument());
-        let replicas = self.random.gen_range(1..=4);
+        let replicas = self.random.random_range(1..=4);
         let create = format!(
             "service create --name {name} --image host --command sleep --args {argument} \
              --replicas {replicas} --restart-delay 0s"
@@ -115,7 +115,7 @@ impl Operator<'_> {
     /// contains `done`.
     fn ask(&mut self, line: &str, done: &str) {
         let words: Vec<_> = line.split_whitespace().collect();
-        if self.random.gen_bool(0.2) {
+        if self.random.random_bool(0.2) {
             let silent = Stdio::null;
             let mut command = swarmctl(self.socket, &words);
             let mut child =
@@ -133,7 +133,7 @@ impl Operator<'_> {
     }
 
     fn pause(&mut self, millis: RangeInclusive<u64>) {
-        thread::sleep(Duration::from_millis(self.random.gen_range(millis)));
+        thread::sleep(Duration::from_millis(self.random.random_range(millis)));
     }
 }
 
@@ -151,11 +151,11 @@ fn kill_at_random(daemon: &mut Daemon, random: &mut StdRng) -> u32 {
     let end = now() + ROUND;
     let mut kills = 0;
     let pause = |random: &mut StdRng, millis| {
-        thread::sleep(Duration::from_millis(random.gen_range(0..=millis)));
+        thread::sleep(Duration::from_millis(random.random_range(0..=millis)));
     };
     while now() < end {
         kills += 1;
-        match random.gen_range(0..5) {
+        match random.random_range(0..5) {
             0 => {
                 daemon.kill();
                 pause(random, 1_000);
@@ -164,7 +164,7 @@ fn kill_at_random(daemon: &mut Daemon, random: &mut StdRng) -> u32 {
             1 => {
                 // The daemon is also killed during its start, possibly several times.
                 daemon.kill();
-                while random.gen_bool(0.5) {
+                while random.random_bool(0.5) {
                     daemon.spawn();
                     pause(random, 100);
                     daemon.kill();

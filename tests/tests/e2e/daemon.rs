@@ -416,7 +416,6 @@ impl Daemon {
 impl Drop for Daemon {
     /// Removes all processes and control groups, also after a failure. The output of a failed test includes
     /// the log of the daemon.
-    #[expect(clippy::print_stderr, reason = "it is what a failed test says")]
     fn drop(&mut self) {
         if thread::panicking() {
             eprintln!("what {} said:\n{}", self.state().display(), self.log());

@@ -41,7 +41,6 @@ pub(crate) fn include_log(hostname: &str, path: PathBuf) {
 
 /// Prints the first line of a panic's message, and the newest log lines. The heading has the usual form, because
 /// `.ci/run` searches for it.
-#[expect(clippy::print_stderr, reason = "it is what a failed test says")]
 fn print_summary(failure: &PanicHookInfo<'_>) {
     let log_lines = LOGS.with_borrow(|logs| newest_lines(logs));
     if log_lines.is_empty() {

@@ -12,7 +12,7 @@ use actors::{
     store::View,
     supervision::{ActorRegistry, RestartBudget, Tree},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IteratorRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 use tests::{
     node::Node,
     run::simulate,
@@ -50,7 +50,7 @@ async fn write_history(seed: u64, random: &mut StdRng) -> StoppedCluster {
     world.add_checker(move |view| recorded.borrow_mut().push(service_ids(view)));
 
     for _ in 0..3 {
-        world.write(random.gen_range(1..50)).await;
+        world.write(random.random_range(1..50)).await;
         let leader = world.leader().await;
         world.crash([leader], Crash::Power);
         world.start([leader]).await;

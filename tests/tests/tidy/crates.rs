@@ -111,7 +111,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["actors-*", "network", "node-containers", "node-csi", "node-os", "node-processes"],
     ),
     ("node-transport", &["actors-*", "node-os"]),
-    ("node-api", &["actors-*", "network", "node-images", "node-os", "node-transport", "rollout"]),
+    ("node-api", &["actors-*", "node-images", "node-os", "node-transport", "rollout"]),
     (
         "node-docker-api",
         &[

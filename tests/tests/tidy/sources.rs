@@ -112,7 +112,7 @@ fn sources_contain_no_open_work() {
 
 #[test]
 fn logic_is_pure() {
-    let banned = ["actix", "tokio", "async ", ".await", "now()", "thread_rng"];
+    let banned = ["actix", "tokio", "async ", ".await", "now()", "os_random", "make_rng"];
     let impure = complaints(&sources(), |source| {
         let pure = ["/logic/", "/logic.rs", "raft/membership/force_new_cluster.rs"];
         let logic = pure.iter().any(|part| source.path.contains(part));

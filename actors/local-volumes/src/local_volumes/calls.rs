@@ -22,7 +22,6 @@ use protocol::{
         ListVolumeWarningsResponse, LocalVolume, ProjectPath, RemoveLocalVolumeRequest,
     },
 };
-use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 
 use super::logic::{
@@ -61,7 +60,7 @@ pub struct VolumeCalls {
     pub store: Store,
     pub broker: ExecBrokerHandle,
     pub now: Timestamp,
-    pub random: StdRng,
+    pub random: super::Generators,
 }
 
 impl VolumeCalls {
@@ -372,7 +371,7 @@ impl VolumeCalls {
         let message = choice.describe(&view);
 
         let now = self.now;
-        let mut random = self.random.clone();
+        let mut random = self.random.fork();
         self.write(move |tx| choice.write(tx, now, &mut random)).await?;
         self.wait_for_marks(&volumes).await;
         Ok(message)
@@ -386,7 +385,7 @@ impl VolumeCalls {
         let node = requests::node_or_main(&before, &request.node_id, &name);
 
         let now = self.now;
-        let mut random = self.random.clone();
+        let mut random = self.random.fork();
         self.write(move |tx| requests::release(tx, &request, now, &mut random)).await?;
 
         let mut clauses = vec![format!("released {name}; no data was deleted")];

@@ -5,6 +5,7 @@ use std::time::Duration;
 use actors_placement::{bindings::record, group_outage::outages_of_stop};
 use actors_sessions::exec::HoldLease;
 use actors_state::store::{Transaction, View};
+use rand::rngs::StdRng;
 use rollout::group::GroupOutage;
 use tokio::time::{Instant, sleep};
 
@@ -71,7 +72,7 @@ impl VolumeCalls {
         &self,
         volumes: &VolumeGroup,
         lease: &HoldLease,
-        hold: impl FnOnce(&mut Transaction) -> Result<(), Error> + Clone + Send + 'static,
+        hold: impl FnOnce(&mut Transaction, &mut StdRng) -> Result<(), Error> + Clone + Send + 'static,
     ) -> Result<(), Error> {
         let mut began = Instant::now();
         let checked_fills = fill_indexes(&self.store.view(), volumes);
@@ -86,6 +87,7 @@ impl VolumeCalls {
             let volumes = volumes.clone();
             let checked_fills = checked_fills.clone();
             let hold = hold.clone();
+            let mut random = self.random.fork();
 
             let attempt = self.write(move |tx| {
                 // The caller has chosen its copies before the wait.
@@ -95,7 +97,7 @@ impl VolumeCalls {
                 if awaits_other_member(tx, &volumes, waited) {
                     return Ok(false);
                 }
-                hold(tx)?;
+                hold(tx, &mut random)?;
                 Ok(true)
             });
             let is_held = attempt.await?;

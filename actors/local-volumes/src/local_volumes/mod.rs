@@ -8,6 +8,7 @@ mod export;
 mod folder_surveyor;
 mod found_copies;
 mod found_data;
+mod generators;
 mod group_members;
 mod holders;
 mod import;
@@ -28,6 +29,7 @@ mod surveyor;
 mod tests;
 mod transfers;
 
+pub use self::generators::Generators;
 pub use self::stack_chores::ChoreRunner;
 pub use self::{
     binder::VolumeBinder,

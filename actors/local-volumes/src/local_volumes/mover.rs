@@ -79,7 +79,7 @@ impl VolumeMover {
             store: self.store.clone(),
             broker: self.broker.clone(),
             now: self.environment.clock.now(),
-            random: self.environment.entropy.fork(&id, view.index()),
+            random: self.environment.entropy.fork(&id, view.index()).into(),
         };
         let (run, handle) = abortable(async move { calls.run_move(&stored, &lease).await });
 

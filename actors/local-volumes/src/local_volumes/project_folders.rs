@@ -145,7 +145,7 @@ impl VolumeCalls {
 
             let target = node.to_owned();
             let now = self.now;
-            let mut random = self.random.clone();
+            let mut random = self.random.fork();
             self.write(move |tx| {
                 restored_folders::adopt_copy(tx, &path, &target, copies, now, &mut random)
             })

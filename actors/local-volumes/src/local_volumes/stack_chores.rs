@@ -258,7 +258,7 @@ impl LeaderAccess {
             store: self.store.clone(),
             broker: self.broker.clone(),
             now: self.environment.clock.now(),
-            random: self.environment.entropy.fork(&due.stack, self.store.view().index()),
+            random: self.environment.entropy.fork(&due.stack, self.store.view().index()).into(),
         }
     }
 }

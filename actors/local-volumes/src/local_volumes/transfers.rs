@@ -15,6 +15,7 @@ use protocol::{
     id::{Id, NodeId},
     swarm::{ArchivePart, LocalVolume},
 };
+use rand::rngs::StdRng;
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep},
@@ -47,7 +48,7 @@ impl VolumeCalls {
     pub(super) fn lease(&mut self, volume: &str) -> Result<HoldLease, Error> {
         check_name(volume)?;
 
-        let lease = self.broker.lease(Id::random(&mut self.random).to_string());
+        let lease = self.broker.lease(Id::random(&mut self.random.fork()).to_string());
         lease.ok_or_else(|| refused("too many volumes are being transferred: try again later"))
     }
 
@@ -110,7 +111,10 @@ impl VolumeCalls {
         lease: &HoldLease,
     ) -> Result<(), Error> {
         self.check_nothing_lost_by_stop(group).await?;
-        self.write(self.hold_of(group, lease)).await?;
+        let hold = self.hold_of(group, lease);
+        let mut random = self.random.fork();
+
+        self.write(move |tx| hold(tx, &mut random)).await?;
         self.wait_for_stop(group, lease).await
     }
 
@@ -130,12 +134,12 @@ impl VolumeCalls {
         &self,
         group: &VolumeGroup,
         lease: &HoldLease,
-    ) -> impl FnOnce(&mut Transaction) -> Result<(), Error> + Clone + Send + use<> {
+    ) -> impl FnOnce(&mut Transaction, &mut StdRng) -> Result<(), Error> + Clone + Send + use<>
+    {
         let held = group.clone();
         let id = lease.id.clone();
         let now = self.now;
-        let mut random = self.random.clone();
-        move |tx| transfer::begin_hold(tx, &held, &id, now, &mut random)
+        move |tx, random| transfer::begin_hold(tx, &held, &id, now, random)
     }
 
     /// Waits until the tasks of a held group have ended. Their grace periods count as progress.

@@ -10,7 +10,7 @@ use protocol::{
     objects::{Task, TaskState},
     workload::TaskRole,
 };
-use rand::RngCore;
+use rand::Rng;
 
 use super::{
     instance::{Instance, tasks_beside},
@@ -24,7 +24,7 @@ pub fn replace(
     tx: &mut Transaction,
     task: &Task,
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<(), Error> {
     if let Some(stopped) = with_desired_state(task, TaskState::SHUTDOWN) {
         tx.update(stopped)?;

@@ -124,7 +124,11 @@ impl LeaderCluster {
             store: self.store.clone(),
             broker: self.broker.clone(),
             now: self.environment.clock.now(),
-            random: self.environment.entropy.fork(&self.command.id, self.store.view().index()),
+            random: self
+                .environment
+                .entropy
+                .fork(&self.command.id, self.store.view().index())
+                .into(),
         }
     }
 

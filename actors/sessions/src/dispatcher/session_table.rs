@@ -13,7 +13,7 @@ use std::{
 use arc_swap::ArcSwapOption;
 use imbl::OrdMap;
 use protocol::id::{NodeId, SessionId};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     Error,
@@ -70,7 +70,7 @@ impl SessionTable {
             match known {
                 NodeSession::Unregistered => drop(table.nodes.remove(&node)),
                 NodeSession::Expected | NodeSession::Session(_) => {
-                    table.nodes.insert(node, Arc::new(SessionEntry::new(known, random.r#gen())));
+                    table.nodes.insert(node, Arc::new(SessionEntry::new(known, random.random())));
                 }
             }
         }
@@ -114,7 +114,7 @@ impl SessionEntry {
     fn record_heartbeat(&self, period: Duration, now: Instant) -> Duration {
         // Each heartbeat has its own seed, so that threads do not share a random number generator.
         let seed = self.seed.fetch_add(1, Ordering::Relaxed);
-        let told = add_jitter(period, StdRng::seed_from_u64(seed).r#gen());
+        let told = add_jitter(period, StdRng::seed_from_u64(seed).random());
         let heard = Arc::new(HeartbeatRecord { at: now, period: told });
         // A thread that was delayed after it read the clock does not replace a later heartbeat.
         self.heard.rcu(|last| {

@@ -93,7 +93,7 @@ impl<R: Reconciler> ControlLoop<R> {
             view: &view,
             queue: &mut self.queue,
             now: self.environment.clock.now(),
-            random: StdRng::from_rng(&mut self.random).expect("a generator never fails"),
+            random: StdRng::from_rng(&mut self.random),
         };
         let outcome = self.store.transact(self.reconciler.reconcile(keys.clone(), context));
         let outcome = outcome.into_actor(self);

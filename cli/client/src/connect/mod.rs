@@ -29,7 +29,7 @@ use protocol::{
 use rustls::{
     ClientConfig, DigitallySignedStruct, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{CryptoProvider, ring},
+    crypto::CryptoProvider,
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use tokio::{
@@ -210,7 +210,7 @@ fn subject_attribute(certificate: &[u8], identifier: &[u8]) -> Option<String> {
 }
 
 pub(crate) fn unverified() -> io::Result<ClientConfig> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = crate::remote::crypto_provider();
     Ok(ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?

@@ -5,7 +5,11 @@
 
 use std::{env, fs, ops::Range, panic, path::Path};
 
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{
+    RngExt, SeedableRng,
+    rngs::StdRng,
+    seq::{IndexedMutRandom, IndexedRandom, SliceRandom},
+};
 
 use super::{Folder, objects, service};
 
@@ -100,8 +104,8 @@ fn folder(keys: &[&str]) -> Folder {
 }
 
 fn random_keys(random: &mut StdRng) -> Vec<&'static str> {
-    let count = random.gen_range(0..=KEYS.len());
-    KEYS.choose_multiple(random, count).copied().collect()
+    let count = random.random_range(0..=KEYS.len());
+    KEYS.sample(random, count).copied().collect()
 }
 
 /// Checks that the merged file gives the same objects as its sources.
@@ -131,7 +135,7 @@ fn order_of_keys_and_their_split_into_files_do_not_matter() {
             !["volumes", "extends", "env_file"].iter().any(|name| key.starts_with(name))
         };
         let (later, earlier): (Vec<&str>, Vec<&str>) =
-            keys.iter().partition(|key| is_movable(key) && random.r#gen());
+            keys.iter().partition(|key| is_movable(key) && random.random());
         if !keys.iter().any(|key| key.starts_with("volumes")) {
             let split = folder(&earlier).then(
                 "b.yml",
@@ -164,15 +168,15 @@ fn collect_files(path: &Path, found: &mut Vec<Vec<u8>>) {
 }
 
 fn mutate(bytes: &mut Vec<u8>, random: &mut StdRng) {
-    let start = random.gen_range(0..=bytes.len());
-    let end = bytes.len().min(start + random.gen_range(0..12));
+    let start = random.random_range(0..=bytes.len());
+    let end = bytes.len().min(start + random.random_range(0..12));
     let token = TOKENS.choose(random).unwrap().as_bytes().to_vec();
-    let (range, new) = match random.gen_range(0..8) {
+    let (range, new) = match random.random_range(0..8) {
         0 => (start..end, Vec::new()),
-        1 => (start..start, vec![random.r#gen()]),
+        1 => (start..start, vec![random.random()]),
         2 => (start..end, token),
         3 => {
-            let target = random.gen_range(0..=bytes.len());
+            let target = random.random_range(0..=bytes.len());
             (target..target, bytes[start..end].to_vec())
         }
         4 => (start..start, format!("\n    {}\n", KEYS.choose(random).unwrap()).into_bytes()),
@@ -198,7 +202,7 @@ fn mutated_files_give_an_error_or_a_stack_that_can_be_printed() {
             );
             folder = folder.then("b.yml", later);
         }
-        for _ in 0..random.gen_range(1..4) {
+        for _ in 0..random.random_range(1..4) {
             let weight = |(name, _): &(String, Vec<u8>)| if name.ends_with(".yml") { 5 } else { 1 };
             mutate(
                 &mut folder.files.choose_weighted_mut(&mut random, weight).unwrap().1,

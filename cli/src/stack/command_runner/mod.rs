@@ -7,6 +7,7 @@ mod progress;
 
 use std::time::Duration;
 
+use protocol::random::os_random;
 use protocol::{
     id::Id,
     swarm::{
@@ -15,7 +16,6 @@ use protocol::{
         projects_client::ProjectsClient,
     },
 };
-use rand::rngs::OsRng;
 use swarm_client::{
     Client, Error,
     connect::ANSWER_BYTES_MAX,
@@ -39,7 +39,7 @@ const REST_NOT_DONE: &str = "the further parts of the command were not begun: ru
 pub(super) fn new_request(project: &str, verb: Verb) -> CommandRequest {
     CommandRequest {
         project: project.to_owned(),
-        id: Id::random(&mut OsRng).to_string(),
+        id: Id::random(&mut os_random()).to_string(),
         verb: Some(verb),
         ..Default::default()
     }
@@ -94,7 +94,7 @@ pub(super) async fn run(
     while ended.is_partial {
         progress.begin_next_part();
         let repetition =
-            CommandRequest { id: Id::random(&mut OsRng).to_string(), ..request.clone() };
+            CommandRequest { id: Id::random(&mut os_random()).to_string(), ..request.clone() };
 
         let next = run_part(client, &repetition, progress).await.map_err(|error| {
             Error::Failed(format!("earlier parts of the command are done; in this part: {error}"))

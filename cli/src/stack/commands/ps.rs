@@ -140,7 +140,7 @@ fn by_replica(tasks: &[Task]) -> impl Iterator<Item = Vec<&Task>> {
     let mut replicas = BTreeMap::<_, Vec<&Task>>::new();
     for task in tasks {
         // The tasks of global services have no slot.
-        let node_id = Some(&task.node_id).filter(|_| !task.has_slot());
+        let node_id = (!task.has_slot()).then_some(&task.node_id);
         replicas.entry((&task.service_id, task.slot, node_id)).or_default().push(task);
     }
 

@@ -169,7 +169,8 @@ fn explanation(
     // Tasks often wait for the same reason.
     let mut reasons: Vec<(Html, u64)> = Vec::new();
     for reason in explanation.tasks.iter().map(|task| why_not_running(cluster, task)) {
-        match reasons.iter_mut().find(|(known, _)| known.0 == reason.0) {
+        let is_same = |known: &Html| known.clone().into_string() == reason.clone().into_string();
+        match reasons.iter_mut().find(|(known, _)| is_same(known)) {
             Some((_, count)) => *count += 1,
             None => reasons.push((reason, 1)),
         }

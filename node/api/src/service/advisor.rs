@@ -8,11 +8,11 @@ use actors_manager::control::{
 use actors_manager::stacks::logic::service_harms;
 use node_os::blocking::spawn_blocking;
 use protocol::operator::OperatorRole;
+use protocol::random::os_random;
 use protocol::swarm::{
     ExplainRequest, ExplainResponse, PlanDrainRequest, PlanDrainResponse, PlanRequest,
     PlanResponse, advisor_server,
 };
-use rand::rngs::OsRng;
 use tonic::{Request, Response, Status};
 
 use super::{Control, access::operator_role, status::control_error};
@@ -46,7 +46,7 @@ impl advisor_server::Advisor for Control {
         let now = plan::PlanTime { wall: self.now(), instant };
         run_blocking(move || {
             let request = request.into_inner();
-            let plan = plan::answer(&view, request.clone(), now, &mut OsRng)?;
+            let plan = plan::answer(&view, request.clone(), now, &mut os_random())?;
 
             Ok(PlanResponse { findings: service_harms::of_plan(&view, request), ..plan })
         })

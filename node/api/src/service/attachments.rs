@@ -1,6 +1,7 @@
 //! `docker.swarmkit.v1.ResourceAllocator`: engines attach their own containers to networks.
 
 use actors_manager::control::logic::attachment;
+use protocol::random::os_random;
 use protocol::{
     id::TaskId,
     wire::{
@@ -8,7 +9,6 @@ use protocol::{
         resource_allocator_server::ResourceAllocator,
     },
 };
-use rand::rngs::OsRng;
 use tonic::{Request, Response, Status};
 
 use super::{Control, access::calling_node};
@@ -23,7 +23,7 @@ impl ResourceAllocator for Control {
         request: Request<AttachNetworkRequest>,
     ) -> Result<Response<AttachNetworkResponse>, Status> {
         let (node, now) = (calling_node(&request)?, self.now());
-        let (id, request) = (TaskId::random(&mut OsRng), request.into_inner());
+        let (id, request) = (TaskId::random(&mut os_random()), request.into_inner());
         let attachment_id = id.to_string();
         self.write(move |transaction| attachment::create(transaction, id, node, request, now))
             .await?;

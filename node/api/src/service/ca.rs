@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use node_os::audit::AuditTarget;
 use node_transport::identity::Issuer;
+use protocol::random::os_random;
 use protocol::{
     id::NodeId,
     wire::{
@@ -22,7 +23,6 @@ use protocol::{
         issuance_status::State, node_ca_server,
     },
 };
-use rand::rngs::OsRng;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 use tracing::field::{DisplayValue, display};
@@ -57,7 +57,7 @@ impl CaService {
         request: IssueNodeCertificateRequest,
     ) -> Result<IssueNodeCertificateResponse, TransactError<Error>> {
         let store = &self.leadership.store;
-        store.transact(move |tx| calls::issue(tx, &caller, &request, &mut OsRng)).await
+        store.transact(move |tx| calls::issue(tx, &caller, &request, &mut os_random())).await
     }
 
     /// Waits until the request has an answer that satisfies `is_meant`.

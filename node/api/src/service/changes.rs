@@ -20,6 +20,7 @@ use actors_state::{
     store::{Transaction, View},
 };
 use futures_util::stream;
+use protocol::random::os_random;
 use protocol::{
     release::ClientProgram,
     swarm::{
@@ -28,7 +29,6 @@ use protocol::{
         change_request::Change, changes_server::Changes,
     },
 };
-use rand::rngs::OsRng;
 use rollout::{BEYOND_LIMIT_KEY, SERVICE_KEY};
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -116,7 +116,7 @@ impl ChangeCalls {
         let now = self.volumes.control.now();
         let prepared = run_blocking(move || {
             let author = author(&view, &caller)?;
-            let random = &mut OsRng;
+            let random = &mut os_random();
             let submission = match project {
                 Some(project) => {
                     let mounts = prepare(&view, project, random);
@@ -158,7 +158,7 @@ impl ChangeCalls {
         let prepared = run_blocking(move || {
             let submission = Submission::rollback(&view, request, author(&view, &caller)?, now)?;
             let needs_objects = true;
-            let verdict = submission.check(&view, needs_objects, &mut OsRng);
+            let verdict = submission.check(&view, needs_objects, &mut os_random());
             Ok((verdict.map(|()| Box::new(submission)), turn))
         });
         let (verdict, _turn) = prepared.await?.into_inner();

@@ -20,7 +20,7 @@ use protocol::{
         volume_moves_server::VolumeMoves,
     },
 };
-use rand::{SeedableRng, rngs::StdRng};
+use rand::rngs::StdRng;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming, metadata::MetadataValue};
 
@@ -51,7 +51,7 @@ impl LocalVolumeService {
             store: self.control.store(),
             broker: self.exec.handle.clone(),
             now: self.control.now(),
-            random: StdRng::from_entropy(),
+            random: rand::make_rng::<StdRng>().into(),
         })
     }
 

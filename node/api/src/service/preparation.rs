@@ -11,13 +11,13 @@ use actors_manager::{
 };
 use actors_state::{api::Caller, store::View};
 use futures_util::future::join;
+use protocol::random::os_random;
 use protocol::{
     finding::{Finding, FindingCode},
     swarm::{
         NodeAnswers, Preparation, PrepareRequest, missing_paths::Nodes, node_answers::Content,
     },
 };
-use rand::rngs::OsRng;
 use tonic::Status;
 
 use super::{
@@ -50,7 +50,7 @@ pub(super) async fn answer(
     let planned = run_blocking(move || {
         let _turn = turn;
         let project = request.project.clone();
-        let prepared = preparation::prepare(&planning_view, request, &mut OsRng).preparation;
+        let prepared = preparation::prepare(&planning_view, request, &mut os_random()).preparation;
         let new_folders = outside_writers::new_folders(&planning_view, &project, &prepared);
         Ok((prepared, new_folders))
     });

@@ -13,13 +13,13 @@ use actors_manager::{
     },
 };
 use actors_state::store::{Transaction, View};
+use protocol::random::os_random;
 use protocol::release::Release;
 use protocol::swarm::{
     DeploymentTicket, ForgetStackRequest, ForgetStackResponse, GetStackRequest, GetStackResponse,
     ListUnusedRequest, ListUnusedResponse, PlanNodeChangeRequest, PlanNodeChangeResponse, Stack,
     plans_server::Plans, stacks_server::Stacks,
 };
-use rand::rngs::OsRng;
 use tonic::{Request, Response, Status};
 
 use super::{Control, access::caller, advisor::run_blocking, stack_turns::StackTurns};
@@ -74,7 +74,7 @@ impl Stacks for StackCalls {
         run_blocking(move || {
             let _turn = turn;
             let answer = read::get(&view, request.get_ref())?;
-            let ticket = Some(read::ticket(&view, now, &mut OsRng));
+            let ticket = Some(read::ticket(&view, now, &mut os_random()));
             Ok(GetStackResponse { ticket, leader_release: Release::own().to_string(), ..answer })
         })
         .await

@@ -2,6 +2,7 @@
 //! moves their tasks to emptier nodes. It also promotes canaries, and starts and stops runs.
 
 use actors_manager::control::logic::{plan::PlanTime, rebalance, runs, updates};
+use protocol::random::os_random;
 use protocol::{
     id::ServiceId,
     swarm::{
@@ -10,7 +11,6 @@ use protocol::{
         StartRunRequest, StartRunResponse, StopRunRequest, StopRunResponse, updates_server,
     },
 };
-use rand::rngs::OsRng;
 use tonic::{Request, Response, Status};
 
 use super::{advisor::run_blocking, local_volumes::LocalVolumeService, status::control_error};
@@ -55,7 +55,7 @@ impl updates_server::Updates for LocalVolumeService {
         &self,
         request: Request<StartRunRequest>,
     ) -> Result<Response<StartRunResponse>, Status> {
-        let new_id = ServiceId::random(&mut OsRng);
+        let new_id = ServiceId::random(&mut os_random());
         let run = request.get_ref().clone();
 
         let calls = self.calls().await?;

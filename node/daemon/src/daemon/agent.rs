@@ -38,11 +38,12 @@ use node_transport::{
     identity::{NodeUpdated, Renew, Renewer, RenewerDependencies, UpdateRoots},
     remote::{DedicatedThread, NodeUpdateHandler, Removal, SelectorConfig, WeightedSelector},
 };
+use protocol::random::os_random;
 use protocol::{
     id::NodeId,
     wire::{NodeRole, issuance_status::State},
 };
-use rand::{Rng, rngs::OsRng};
+use rand::RngExt;
 use tokio::{
     net::lookup_host,
     sync::{mpsc, watch},
@@ -225,7 +226,7 @@ fn image_sources(node: &NodeContext) -> Result<ImageSources> {
     let state = node.links.node_state.subscribe();
     let remotes = node.remotes.clone();
     let tls = node.credentials.client_config()?;
-    let offset = OsRng.r#gen::<usize>();
+    let offset = os_random().random_range(0..=usize::MAX);
 
     Ok(ImageSources::new(move || {
         let mut managers = Vec::from_iter(
@@ -254,7 +255,7 @@ async fn start_ingress(
     let publish_address = match configuration.ingress_addr.map(|ip| ip.to_canonical()) {
         Some(IpAddr::V4(ip)) => Some(ip).filter(|ip| !ip.is_unspecified()),
         // Containers have no ports on IPv6 addresses. That is no reason to open them on all others.
-        Some(IpAddr::V6(ip)) => Some(Ipv4Addr::LOCALHOST).filter(|_| !ip.is_unspecified()),
+        Some(IpAddr::V6(ip)) => (!ip.is_unspecified()).then_some(Ipv4Addr::LOCALHOST),
         None => None,
     };
     let address_sources = Box::new(address_sources(node));

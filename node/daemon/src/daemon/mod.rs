@@ -47,11 +47,9 @@ use node_transport::{
     listen_addresses::ListenAddresses,
     remote::{PersistentRemotes, Removal},
 };
+use protocol::random::os_random;
 use protocol::{swarm::ManagerDescription, wire::NodeRole};
-use rand::{
-    Rng, SeedableRng,
-    rngs::{OsRng, StdRng},
-};
+use rand::RngExt;
 use tokio::{
     sync::{mpsc, watch},
     time::{sleep, timeout},
@@ -408,7 +406,7 @@ impl NodeContext {
 
 /// Returns the clock and the random numbers of this machine.
 fn environment() -> Environment {
-    let entropy = Entropy::new(OsRng.r#gen()).with_keys_from(StdRng::from_entropy);
+    let entropy = Entropy::new(os_random().random()).with_keys_from(rand::make_rng);
     Environment { clock: Arc::new(SystemClock), entropy }
 }
 

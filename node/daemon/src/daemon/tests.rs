@@ -24,6 +24,7 @@ use protocol::{
         task_spec::Runtime,
     },
 };
+use rand::{SeedableRng, rngs::StdRng};
 use rustls::pki_types::{CertificateDer, ServerName};
 use tempfile::TempDir;
 use tokio::{
@@ -259,7 +260,7 @@ async fn renewals_under_load_close_no_connection() {
 fn keys_come_from_the_operating_system() {
     let key = || {
         let mut seeded = StdRng::seed_from_u64(1);
-        environment().entropy.key_generator(&mut seeded).r#gen::<u64>()
+        environment().entropy.key_generator(&mut seeded).random::<u64>()
     };
     assert_ne!(key(), key());
 }

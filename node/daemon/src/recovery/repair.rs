@@ -23,12 +23,13 @@ use node_transport::{
     remote::PersistentRemotes,
 };
 use prost_types::Timestamp;
+use protocol::random::os_random;
 use protocol::{
     objects::Cluster,
     remedy,
     wire::{EncryptionKey, NodeRole},
 };
-use rand::{Rng, rngs::OsRng};
+use rand::RngExt;
 
 use super::{
     stopped_manager::{LoggedState, open_identity, read_state},
@@ -142,7 +143,7 @@ async fn replace_log(
     configuration: &Configuration,
 ) -> Result<PathBuf> {
     let member = LogIdentity {
-        raft_id: OsRng.gen_range(1..=u64::MAX),
+        raft_id: os_random().random_range(1..=u64::MAX),
         node_id: identity.node_id().to_string(),
         cluster_id: identity.cluster_id().to_string(),
     };

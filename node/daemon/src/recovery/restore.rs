@@ -14,12 +14,13 @@ use clap::Args;
 use node_images::{BlobStore, BlobWriter};
 use node_os::clock::SystemClock;
 use node_transport::{identity::RestoredIdentity, listen_addresses};
+use protocol::random::os_random;
 use protocol::{
     remedy,
     restore::{INDEX_GAP, RETURN_TIMEOUT, mark_objects},
     swarm::{BackupHeader, BlobPart},
 };
-use rand::{Rng, rngs::OsRng};
+use rand::RngExt;
 use tonic::Status;
 
 use super::{missing_paths::MissingPaths, read_backup, with_log};
@@ -63,7 +64,7 @@ pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> 
         &SystemClock.now(),
     )?;
     let member = LogIdentity {
-        raft_id: OsRng.gen_range(1..=u64::MAX),
+        raft_id: os_random().random_range(1..=u64::MAX),
         node_id: identity.chain.subject.node_id.to_string(),
         cluster_id: cluster.id.to_string(),
     };

@@ -183,9 +183,16 @@ impl TlsCase {
 fn serve_tls(certificate: &Certificate, key: &KeyPair, client: &Certificate) -> SocketAddr {
     let mut clients = RootCertStore::empty();
     clients.add(client.der().clone()).unwrap();
-    let verifier = WebPkiClientVerifier::builder(clients.into()).build().unwrap();
+    let verifier = WebPkiClientVerifier::builder_with_provider(
+        clients.into(),
+        node_os::crypto::provider().into(),
+    )
+    .build()
+    .unwrap();
 
-    let config = ServerConfig::builder()
+    let config = ServerConfig::builder_with_provider(node_os::crypto::provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
         .with_client_cert_verifier(verifier)
         .with_single_cert(vec![certificate.der().clone()], key.serialize_der().try_into().unwrap())
         .unwrap();

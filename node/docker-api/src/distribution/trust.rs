@@ -18,7 +18,7 @@ use rustls::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
-    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
+    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
     server::ParsedCertificate,
 };
@@ -50,7 +50,7 @@ pub(super) fn client_config(
         trusted.extend(trusted_certificates(path));
     }
 
-    let provider = ring::default_provider();
+    let provider = node_os::crypto::provider();
     let algorithms = provider.signature_verification_algorithms;
     let verifier = RegistryVerifier { trusted, insecure_host, algorithms };
     let builder = ClientConfig::builder_with_provider(provider.into())

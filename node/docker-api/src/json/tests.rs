@@ -10,7 +10,7 @@ use protocol::{
     swarm::{InitClusterRequest, JoinClusterRequest},
     wire::{self, task_spec::Runtime},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IteratorRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
@@ -41,7 +41,7 @@ impl Generator {
             let is_set = match field.containing_oneof() {
                 Some(_) => chosen.contains(&field),
                 // Docker does not distinguish most empty durations from unset ones.
-                None => field.name() == "seconds" || self.random.gen_bool(self.density),
+                None => field.name() == "seconds" || self.random.random_bool(self.density),
             };
             if !is_set {
                 continue;
@@ -63,7 +63,7 @@ impl Generator {
     }
 
     fn value(&mut self, kind: Kind) -> Reflected {
-        let number = self.random.gen_range(1..60_000_u16);
+        let number = self.random.random_range(1..60_000_u16);
         let text = format!("{}{number}", ["a", "\"\\\n", "é{"][usize::from(number % 3)]);
         match kind {
             Kind::Message(descriptor) => Reflected::Message(self.message(descriptor)),
@@ -125,7 +125,7 @@ fn round_trip<T: Json>(message: T) -> T {
 
 /// Replaces some values of a request, and changes the case of some keys.
 fn mutate(value: &mut Value, random: &mut StdRng) {
-    if random.gen_bool(0.01) {
+    if random.random_bool(0.01) {
         let others = json!([null, true, -1, 0, 1.5, 1e39, u64::MAX, i64::MIN, "", "x", [], [null], [[]], {}, { "": {} }]);
         *value = others.as_array().unwrap().iter().choose(random).unwrap().clone();
     } else if let Value::Array(items) = value {
@@ -133,7 +133,7 @@ fn mutate(value: &mut Value, random: &mut StdRng) {
     } else if let Value::Object(object) = value {
         for (key, mut item) in std::mem::take(object) {
             mutate(&mut item, random);
-            object.insert(if random.gen_bool(0.1) { key.to_lowercase() } else { key }, item);
+            object.insert(if random.random_bool(0.1) { key.to_lowercase() } else { key }, item);
         }
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use axum::response::Response;
 use http::StatusCode;
 use logins::registry_of;
+use protocol::random::os_random;
 use protocol::{
     id::Id,
     release::ClientProgram,
@@ -18,7 +19,6 @@ use protocol::{
     },
     writers::{enforce_singleton, enforce_stop_first},
 };
-use rand::rngs::OsRng;
 use serde_json::json;
 use swarm_client::{
     object::mode::{self, AUTOSCALED},
@@ -164,7 +164,7 @@ pub(super) async fn create(call: Call, body: JsonBody) -> Result<Response> {
     let mut spec: ServiceSpec = body.read()?;
     let name = &mut spec.annotations.get_or_insert_default().name;
     if name.is_empty() {
-        *name = format!("service-{:.NAME_SUFFIX_BYTES$}", Id::random(&mut OsRng).as_str());
+        *name = format!("service-{:.NAME_SUFFIX_BYTES$}", Id::random(&mut os_random()).as_str());
     }
 
     let control = call.control().await?;

@@ -11,8 +11,8 @@ use std::{
 
 use hickory_proto::op::ResponseCode;
 use ipnet::Ipv4Net;
+use protocol::random::os_random;
 use protocol::swarm::{OverlayPort, OverlaySettings};
-use rand::rngs::OsRng;
 use tokio::{
     net::{TcpListener, TcpStream, UdpSocket},
     task::JoinSet,
@@ -139,7 +139,10 @@ impl NameServer {
 
     /// Answers a query from the names that the task may see, or says where to forward it.
     fn react(&self, query: &ClientQuery, Client { vxlan_id, address }: Client) -> Reaction {
-        query.react(|question| self.state().names().answer(vxlan_id, address, question), &mut OsRng)
+        query.react(
+            |question| self.state().names().answer(vxlan_id, address, question),
+            &mut os_random(),
+        )
     }
 
     /// Answers the datagrams of one router. A forwarded query runs in the background, so that a

@@ -15,7 +15,8 @@ use std::{
 };
 
 use hickory_proto::op::ResponseCode;
-use rand::{Rng, rngs::OsRng};
+use protocol::random::os_random;
+use rand::RngExt;
 use socket2::{Domain, Socket, Type};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -203,8 +204,8 @@ impl Forwarder {
         transport: DnsTransport,
     ) -> Option<Vec<u8>> {
         let (client_id, after_id) = query.split_first_chunk::<ID_BYTES>()?;
-        let own_id =
-            u16::from_be_bytes(*client_id).wrapping_add(OsRng.gen_range(ENGINE_ID_OFFSETS));
+        let own_id = u16::from_be_bytes(*client_id)
+            .wrapping_add(os_random().random_range(ENGINE_ID_OFFSETS));
         let own_query = [&own_id.to_be_bytes(), after_id].concat();
 
         // After a timeout the entry stays for a while, because the query may still come back.

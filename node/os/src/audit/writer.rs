@@ -179,7 +179,7 @@ fn end_last_line(file: &mut fs::File, length: u64) -> io::Result<()> {
 
     let mut last_byte = [0];
     file.read_exact_at(&mut last_byte, length - 1)?;
-    if last_byte != [b'\n'] {
+    if last_byte != *b"\n" {
         file.write_all(b"\n")?;
     }
     Ok(())

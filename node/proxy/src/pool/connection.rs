@@ -136,6 +136,7 @@ impl BackendConnection {
     }
 
     /// Sends a request. The error gives the request back if none of it has been written.
+    #[expect(clippy::result_large_err, reason = "the result of hyper, whose response is large too")]
     pub(crate) async fn send(
         &mut self,
         request: Request<UploadBody>,

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use tokio::time::{Instant, timeout};
 
 pub(crate) use self::connection::{BackendConnection, ConnectionReuse};
@@ -39,13 +39,13 @@ impl ConnectionPool {
             available: RefCell::default(),
             count: Cell::new(0),
             count_max,
-            random: StdRng::from_entropy().into(),
+            random: rand::make_rng::<StdRng>().into(),
         })
     }
 
     /// Draws a number from this thread's generator, for the selection of tasks.
     pub(crate) fn random(&self) -> usize {
-        self.random.borrow_mut().r#gen()
+        self.random.borrow_mut().random_range(0..=usize::MAX)
     }
 
     /// Sweeps the pool regularly, and at once after a change of the routing, because a task that

@@ -14,7 +14,6 @@ use rustls::{
         Resumption,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
-    crypto::ring::default_provider,
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use tokio::net::TcpStream;
@@ -38,7 +37,7 @@ pub(super) async fn connect(
 }
 
 fn connector(application_protocol: &[u8]) -> TlsConnector {
-    let mut config = ClientConfig::builder_with_provider(default_provider().into())
+    let mut config = ClientConfig::builder_with_provider(node_os::crypto::provider().into())
         .with_safe_default_protocol_versions()
         .expect("the provider has the default versions")
         .dangerous()
@@ -86,6 +85,6 @@ impl ServerCertVerifier for AnyTaskCertificate {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        default_provider().signature_verification_algorithms.supported_schemes()
+        node_os::crypto::provider().signature_verification_algorithms.supported_schemes()
     }
 }

@@ -7,12 +7,13 @@ use actors_agent::agent::session_delay_limit;
 use node_os::error_chain::error_chain;
 use node_transport::remote::{DialError, ExpectedPeer, dial};
 use protocol::defaults;
+use protocol::random::os_random;
 use protocol::wire::{
     AssignmentsMessage, AssignmentsRequest, HeartbeatRequest, NodeDescription, SessionMessage,
     SessionRequest, TaskStatus, UpdateTaskStatusRequest, dispatcher_client::DispatcherClient,
     update_task_status_request::TaskStatusUpdate,
 };
-use rand::{Rng, rngs::OsRng, seq::SliceRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use rustls::ClientConfig;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::{Code, Status, Streaming, transport::Channel};
@@ -70,13 +71,13 @@ impl SimulatedAgent {
             let Err(ended) = Box::pin(self.session(&mut is_registered)).await;
             failures = if is_registered { 1 } else { failures.saturating_add(1) };
             self.events.tell(Event::Lost { agent: self.number, why: error_chain(&ended) }).await;
-            sleep(session_delay_limit(failures).mul_f64(OsRng.gen_range(0.0..1.0))).await;
+            sleep(session_delay_limit(failures).mul_f64(os_random().random_range(0.0..1.0))).await;
         }
     }
 
     /// Runs a session with a random manager until it ends.
     async fn session(&mut self, is_registered: &mut bool) -> Result<Infallible, SessionError> {
-        let manager = self.managers.choose(&mut OsRng).cloned().unwrap_or_default();
+        let manager = self.managers.choose(&mut os_random()).cloned().unwrap_or_default();
         let (mut streams, quick) =
             tokio::try_join!(self.connect(&manager), self.connect(&manager))?;
         let description = Some(self.description.clone());

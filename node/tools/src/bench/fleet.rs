@@ -56,7 +56,7 @@ impl Fleet {
             self.join(number).await?
         };
         drop(self);
-        Ok(agent.run().await)
+        agent.run().await
     }
 
     async fn join(&self, number: usize) -> Result<SimulatedAgent> {

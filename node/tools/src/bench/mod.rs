@@ -30,6 +30,7 @@ use clap::{Args, value_parser};
 use futures_util::{TryStreamExt, future::LocalBoxFuture, stream};
 use node_os::clock::SystemClock;
 use node_transport::join::{self, JoinConfig};
+use protocol::random::os_random;
 use protocol::{
     duration::nanoseconds,
     token::JoinToken,
@@ -38,7 +39,7 @@ use protocol::{
         service_spec::Mode, task_spec::Runtime,
     },
 };
-use rand::{Rng, rngs::OsRng};
+use rand::RngExt;
 use tokio::{
     sync::mpsc,
     task::JoinSet,
@@ -202,7 +203,7 @@ impl Bench {
         Ok(Self {
             invitations: managers.into_iter().map(invitation).collect(),
             options,
-            run: BenchRun::begin(OsRng.r#gen()),
+            run: BenchRun::begin(os_random().random()),
             cluster,
             pids,
             record: Measurements::default(),

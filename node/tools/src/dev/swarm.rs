@@ -193,7 +193,7 @@ fn places(configuration: &Configuration, options: &Options, folder: &Path) -> Ve
             // Each node has a loopback address of its own, from 127.0.0.1 on.
             ingress_addr: Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + number).into(),
             hostname,
-            label: Some(name).filter(|_| !is_alone),
+            label: (!is_alone).then_some(name),
         }
     };
     (0..).zip(names).map(place).collect()

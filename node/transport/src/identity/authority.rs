@@ -8,7 +8,8 @@ use actors_security::ca::logic::{
 };
 use prost_types::Timestamp;
 use protocol::pem_file::PemFile;
-use rand::{RngCore, rngs::OsRng};
+use protocol::random::os_random;
+use rand::Rng;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PublicKeyData,
@@ -229,7 +230,7 @@ fn params(window: Validity, public_key: &impl PublicKeyData) -> CertificateParam
 /// Returns a random serial number that is positive and always 20 bytes long.
 fn serial() -> SerialNumber {
     let mut bytes = [0; SERIAL_BYTES];
-    OsRng.fill_bytes(&mut bytes);
+    os_random().fill_bytes(&mut bytes);
     bytes[0] = bytes[0] & 0x7f | 0x40;
     SerialNumber::from_slice(&bytes)
 }

@@ -13,7 +13,6 @@ use protocol::{
 use ring::digest;
 use rustls::{
     RootCertStore,
-    crypto::ring::default_provider,
     pki_types::{CertificateDer, UnixTime},
     server::WebPkiClientVerifier,
 };
@@ -102,7 +101,7 @@ impl CertificateChain {
         }
         let verifier = WebPkiClientVerifier::builder_with_provider(
             Arc::new(roots),
-            Arc::new(default_provider()),
+            Arc::new(node_os::crypto::provider()),
         )
         .build()
         .map_err(|_| InvalidCertificate::Malformed)?;

@@ -6,8 +6,9 @@ use std::{collections::BTreeMap, fmt};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use pem::{EncodeConfig, LineEnding, Pem};
 use prost::Message;
+use protocol::random::os_random;
 use protocol::{unlock_key::UnlockKey, wire::MaybeEncryptedRecord};
-use rand::{RngCore, rngs::OsRng};
+use rand::Rng;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 
 use super::key_encryption::{open_private_key, open_record, seal_private_key, seal_record};
@@ -26,7 +27,7 @@ impl DataKey {
     /// Generates a new key.
     pub fn generate() -> Self {
         let mut bytes = [0; 32];
-        OsRng.fill_bytes(&mut bytes);
+        os_random().fill_bytes(&mut bytes);
         Self(bytes)
     }
 

@@ -27,12 +27,12 @@ use actors_security::{
     ca::logic::{NODE_EXPIRY_DEFAULT, Subject, has_expired, is_early},
 };
 use prost_types::Timestamp;
+use protocol::random::os_random;
 use protocol::{
     id::{ClusterId, NetworkId, NodeId},
     token::JoinToken,
     wire::NodeRole,
 };
-use rand::rngs::OsRng;
 use rcgen::{KeyPair, PublicKeyData};
 
 use self::files::Files;
@@ -152,9 +152,9 @@ impl Identity {
             root_key_pem,
             node_certificate: self.chain.pem().into(),
             root_digest,
-            worker_token: JoinToken::generate(root_digest, &mut OsRng),
-            manager_token: JoinToken::generate(root_digest, &mut OsRng),
-            ingress_id: NetworkId::random(&mut OsRng),
+            worker_token: JoinToken::generate(root_digest, &mut os_random()),
+            manager_token: JoinToken::generate(root_digest, &mut os_random()),
+            ingress_id: NetworkId::random(&mut os_random()),
             settings: Default::default(),
         })
     }
@@ -173,9 +173,9 @@ fn bootstrap(files: &Files, now: &Timestamp) -> Result<(), Error> {
     let root = load_or_create_root(files, now)?;
     let key = authority::generate_key()?;
     let subject = Subject {
-        node_id: NodeId::random(&mut OsRng),
+        node_id: NodeId::random(&mut os_random()),
         role: NodeRole::Manager,
-        cluster_id: ClusterId::random(&mut OsRng),
+        cluster_id: ClusterId::random(&mut os_random()),
     };
     let certificate = root.issue(&key, &subject, NODE_EXPIRY_DEFAULT, now)?;
     let key_file = KeyFile::new(key.into(), Some(DataKey::generate()));

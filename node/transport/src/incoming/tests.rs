@@ -33,7 +33,7 @@ impl Acceptor for Crowd {
 
     async fn accept(&self) -> io::Result<()> {
         let less = |coming: usize| coming.checked_sub(1);
-        let came = self.coming.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+        let came = self.coming.try_update(Ordering::Relaxed, Ordering::Relaxed, less);
         if came.is_err() {
             pending::<()>().await;
         }

@@ -165,11 +165,11 @@ mod tests {
     };
     use actors_state::store::Transaction;
     use node_os::clock::SystemClock;
+    use protocol::random::os_random;
     use protocol::{
         operator::{Operator, OperatorRole},
         wire::NodeRole,
     };
-    use rand::rngs::OsRng;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
     use super::*;
@@ -246,7 +246,7 @@ mod tests {
             let config =
                 BootstrapConfig { root_pem: current.borrow().clone().into(), ..founding() };
             let mut tx = Transaction::begin(&View::default());
-            create_default_objects(&mut tx, &"n".into(), Some(&config), &mut OsRng).unwrap();
+            create_default_objects(&mut tx, &"n".into(), Some(&config), &mut os_random()).unwrap();
             tx.seal(1, Timestamp::default()).view
         }));
         let _held = [("old", &old), ("new", &new)].map(|(name, identity)| {

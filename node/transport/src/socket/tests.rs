@@ -12,7 +12,6 @@ use protocol::wire::{
 use rustls::{
     ClientConfig, DigitallySignedStruct, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::ring::default_provider,
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use tokio::{
@@ -115,7 +114,7 @@ impl ServerCertVerifier for AnyCertificate {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        default_provider().signature_verification_algorithms.supported_schemes()
+        node_os::crypto::provider().signature_verification_algorithms.supported_schemes()
     }
 }
 
@@ -124,7 +123,7 @@ async fn dial_tls(
     protocols: &[&[u8]],
     versions: &[&'static rustls::SupportedProtocolVersion],
 ) -> io::Result<TlsStream<UnixStream>> {
-    let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    let mut config = ClientConfig::builder_with_provider(Arc::new(node_os::crypto::provider()))
         .with_protocol_versions(versions)
         .expect("ring has these versions")
         .dangerous()

@@ -3,8 +3,9 @@
 use std::io::{self, Write};
 
 use prost::Message;
+use protocol::random::os_random;
 use protocol::swarm::{BackupPart, volume_part::Content};
-use rand::{Rng, rngs::OsRng};
+use rand::RngExt;
 
 use super::record::{BackupRecord, MAGIC, RANDOM_BYTES, RecordCipher};
 use crate::{encryption, frames, passphrase::Passphrase};
@@ -28,7 +29,7 @@ enum RunContent {
 
 impl<W: Write> PlainWriter<W> {
     pub(crate) fn new(mut file: W, passphrase: &Passphrase) -> io::Result<Self> {
-        let key: [u8; RANDOM_BYTES] = OsRng.r#gen();
+        let key: [u8; RANDOM_BYTES] = os_random().random();
         let mut key_file = encryption::encrypt(Vec::new(), passphrase)?;
         key_file.write_all(&key)?;
 
@@ -69,7 +70,7 @@ impl<W: Write> PlainWriter<W> {
             return Ok(());
         }
 
-        let run = OpenRun { content, boundary: OsRng.r#gen() };
+        let run = OpenRun { content, boundary: os_random().random() };
         self.write_record(match content {
             RunContent::Blobs => BackupRecord::BlobRun(run.boundary.into()),
             RunContent::Archive => BackupRecord::ArchiveRun(run.boundary.into()),

@@ -1,7 +1,5 @@
 //! Real applications, first under Compose as the control, then on three nodes through updates and power cuts.
 
-#![expect(clippy::print_stderr, reason = "a run reports its times, and the evidence for a failure")]
-
 mod client;
 mod clustered;
 mod monitoring;

@@ -166,7 +166,6 @@ impl Machines {
 }
 
 impl Drop for Machines {
-    #[expect(clippy::print_stderr, reason = "it is what a failed test says")]
     fn drop(&mut self) {
         for (server, name) in self.servers.iter_mut().zip(SERVERS) {
             server.kill().ok();

@@ -1,8 +1,6 @@
 //! Takes the same steps through Docker Compose on one host and through `swarmctl` on two, and compares what the
 //! containers can then read. `docs/internals/comparison.md` is its manual.
 
-#![expect(clippy::print_stderr, reason = "a comparison reports each sequence when it ends")]
-
 mod folder;
 mod judge;
 mod machines;
@@ -24,7 +22,8 @@ use std::{
     thread,
 };
 
-use rand::{RngCore, rngs::OsRng};
+use protocol::random::os_random;
+use rand::Rng;
 
 use self::{
     machines::{Machines, Sites},
@@ -52,7 +51,7 @@ fn project_behaves_as_under_compose() {
         return;
     };
 
-    let first = number_in("SWARM_COMPARE_SEED").unwrap_or_else(|| OsRng.next_u32().into());
+    let first = number_in("SWARM_COMPARE_SEED").unwrap_or_else(|| os_random().next_u32().into());
     assert_no_differences(&Vec::from_iter((first..first + count).map(Sequence::draw)));
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rand::{Rng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 
 use super::mounts::{Mount, STORE};
 use crate::docker_engine::IMAGE;
@@ -83,15 +83,15 @@ impl Project {
     /// Draws a small project. Containers and builds take most of the time, so optional ones are rare.
     pub(super) fn draw(number: u64, random: &mut StdRng) -> Self {
         let mut db_mounts = Vec::from_iter(DB_MOUNTS.into_iter().chain(FIRST_DB_MOUNTS));
-        db_mounts.retain(|_| random.gen_ratio(1, 4));
-        if random.gen_ratio(1, 2) {
+        db_mounts.retain(|_| random.random_ratio(1, 4));
+        if random.random_ratio(1, 2) {
             let stores = [Mount::StoreAnonymous, Mount::StoreNamed, Mount::StoreFolder];
             db_mounts.push(*stores.choose(random).expect("there are mounts"));
         }
 
         let mut optional_services =
             BTreeSet::from([Service::Migrate, Service::Reader, Service::Extra]);
-        optional_services.retain(|_| random.gen_ratio(1, 7));
+        optional_services.retain(|_| random.random_ratio(1, 7));
         if optional_services.contains(&Service::Migrate) && !db_mounts.contains(&Mount::Shared) {
             db_mounts.push(Mount::Shared);
         }
@@ -103,7 +103,7 @@ impl Project {
         if db_mounts.contains(&Mount::Folder) {
             web_mounts.push(Mount::OuterFolder);
         }
-        web_mounts.retain(|_| random.gen_ratio(1, 3));
+        web_mounts.retain(|_| random.random_ratio(1, 3));
         web_mounts.push(Mount::Settings);
 
         Self {
@@ -111,10 +111,14 @@ impl Project {
             db_mounts,
             web_mounts,
             optional_services,
-            image_tag: if random.gen_ratio(1, 3) { ImageTag::Moving } else { ImageTag::Versioned },
+            image_tag: if random.random_ratio(1, 3) {
+                ImageTag::Moving
+            } else {
+                ImageTag::Versioned
+            },
             image_version: 0,
-            is_web_built: random.gen_ratio(1, 7),
-            has_port: random.gen_ratio(1, 3),
+            is_web_built: random.random_ratio(1, 7),
+            has_port: random.random_ratio(1, 3),
             has_changed_checkout: false,
         }
     }

@@ -1,6 +1,6 @@
 //! Draws a project and its steps from a seed. A step is drawn only where a user would take it.
 
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::{
     mounts::{Mount, STORE},
@@ -47,7 +47,7 @@ impl Sequence {
             steps.push(step);
         }
 
-        if random.gen_ratio(1, SEQUENCES_PER_ENGINE_RESTART) {
+        if random.random_ratio(1, SEQUENCES_PER_ENGINE_RESTART) {
             steps.push(Step::RestartEngines);
         } else if situation.state != State::Running {
             // Only running containers show what the last steps have done to the data.

@@ -5,8 +5,6 @@
 //! `SWARM_COMPOSE_SUITE` selects the cases, as `all` or as fragments of names.
 //! The whole suite needs Docker Engine 28 or later, and `SWARM_TEST_BUILDX` with the path of `docker-buildx`.
 
-#![expect(clippy::print_stderr, reason = "the suite reports its cases as they end")]
-
 mod figures;
 mod side;
 

@@ -3,11 +3,8 @@
 
 use std::{fs, path::PathBuf, process::Command, slice, time::Duration};
 
-use rand::{
-    RngCore, SeedableRng,
-    rngs::{OsRng, StdRng},
-    seq::SliceRandom,
-};
+use protocol::random::os_random;
+use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::{number_in, postgres};
 use crate::{
@@ -81,7 +78,7 @@ fn drill(delivery: Delivery, fixed: &[FolderStep]) {
         return FolderRound::run(delivery, fixed);
     };
     let deadline = now() + Duration::from_secs(60 * minutes);
-    let first_seed = number_in("SWARM_DRILL_SEED").unwrap_or_else(|| OsRng.next_u32().into());
+    let first_seed = number_in("SWARM_DRILL_SEED").unwrap_or_else(|| os_random().next_u32().into());
     let suitable = Vec::from_iter(FolderStep::ALL.into_iter().filter(|step| step.suits(delivery)));
 
     for seed in (first_seed..=u64::MAX).take_while(|_| now() < deadline) {

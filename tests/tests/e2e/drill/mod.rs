@@ -1,8 +1,6 @@
 //! The drill: operators' actions and faults on three hosts with a real database, while a client
 //! checks that no acknowledged row is lost. `docs/internals/drill.md` is its manual.
 
-#![expect(clippy::print_stderr, reason = "a drill reports its steps as it takes them")]
-
 mod actions;
 mod backups;
 mod busy_databases;
@@ -29,7 +27,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rand::{RngCore, rngs::OsRng};
+use protocol::random::os_random;
+use rand::Rng;
 
 use self::{finding::Finding, round::Round, steps::Sequence};
 use crate::daemon::now;
@@ -46,7 +45,7 @@ const FIXED_SEQUENCE: &str = "Named StopEngine(Web) Backup(Volumes) Move(Other) 
 fn database_keeps_its_rows_and_one_writer() {
     let failures = if let Some(minutes) = number_in("SWARM_DRILL_MINUTES") {
         assert!(minutes > 0, "a drill needs at least one minute");
-        let seed = number_in("SWARM_DRILL_SEED").unwrap_or_else(|| OsRng.next_u32().into());
+        let seed = number_in("SWARM_DRILL_SEED").unwrap_or_else(|| os_random().next_u32().into());
         run_random_rounds(seed, now() + Duration::from_secs(60 * minutes))
     } else {
         let text = env::var("SWARM_DRILL_STEPS").unwrap_or_else(|_| SHORT_SEQUENCE.to_owned());

@@ -62,8 +62,7 @@ impl Placeholders {
 pub(super) fn first(text: &str, placeholders: &Placeholders) -> Option<Remedy> {
     let pieces = Vec::from_iter(text.split('`'));
 
-    pieces.chunks_exact(2).find_map(|pair| {
-        let &[introduction, line] = pair else { return None };
+    pieces.as_chunks::<2>().0.iter().find_map(|&[introduction, line]| {
         let completes_skipped_command = introduction == " and ";
         let is_alternative_to_waiting = introduction.ends_with("wait, or run ");
         if completes_skipped_command || is_alternative_to_waiting {

@@ -3,7 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use nix::sys::signal::Signal;
-use rand::{SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 /// The length of a random sequence. A short one is quick to replay.
 const RANDOM_STEPS: usize = 12;

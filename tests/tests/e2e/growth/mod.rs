@@ -1,8 +1,6 @@
 //! The soak of deployments: deploys one project again and again on a manager and a worker, and checks that their
 //! memory, files and objects level off. `docs/internals/growth.md` is its manual.
 
-#![expect(clippy::print_stderr, reason = "a soak reports its samples as it takes them")]
-
 mod sample;
 
 use std::{env, fs, ops::RangeInclusive, path::Path};

@@ -112,7 +112,11 @@ fn tls_client(host: &str, root_pem: &str) -> anyhow::Result<ClientConnection> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(root_pem.as_bytes())?)?;
 
-    let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let config = ClientConfig::builder_with_provider(node::crypto::provider().into())
+        .with_safe_default_protocol_versions()
+        .expect("ring supports them")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     Ok(ClientConnection::new(config.into(), host.to_owned().try_into()?)?)
 }
 

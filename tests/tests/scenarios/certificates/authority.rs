@@ -20,7 +20,7 @@ use actors::{
     },
 };
 use protocol::swarm::{AcmeOrder, HttpIssuer};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
     sync::{Mutex, Notify},
     time::sleep,
@@ -106,7 +106,7 @@ impl FakeAuthority {
         sleep(TRAVEL_TIME).await;
 
         let is_down = OUTAGE.contains(&(self.now() - BEGINNING));
-        let is_lost = is_down || self.random.lock().await.gen_bool(LOSS_PROBABILITY);
+        let is_lost = is_down || self.random.lock().await.random_bool(LOSS_PROBABILITY);
         if is_lost { Err(AcmeError::new("lost")) } else { Ok(()) }
     }
 

@@ -18,7 +18,7 @@ use protocol::{
     swarm::{HostCertificate, HttpSettings},
     wire,
 };
-use rand::Rng;
+use rand::RngExt;
 use tests::run::simulate;
 use tokio::time::{sleep, timeout};
 
@@ -107,7 +107,7 @@ fn start_leader(tree: &Tree, store: Store, authority: Arc<FakeAuthority>) -> Tre
 async fn wait_for_random_step(authority: &FakeAuthority) {
     timeout(Duration::from_secs(HOUR as u64), authority.was_called.notified()).await.ok();
 
-    let millis = authority.random.lock().await.gen_range(0..3000);
+    let millis = authority.random.lock().await.random_range(0..3000);
     sleep(Duration::from_millis(millis)).await;
 }
 

@@ -12,7 +12,7 @@ use protocol::{
     swarm::HostCertificate,
     wire,
 };
-use rand::seq::SliceRandom;
+use rand::seq::IndexedRandom;
 use tests::run::simulate;
 use tokio::time::sleep;
 

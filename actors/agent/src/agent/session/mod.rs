@@ -13,7 +13,7 @@ use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, fut:
 use actors_runtime::{supervised, supervision::Incarnation};
 use futures_util::{FutureExt, StreamExt, future::join};
 use protocol::wire;
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -227,7 +227,7 @@ impl Session {
                 self.close(ctx);
             }
             Command::BeginAfter(bound) => {
-                let wait = sleep(self.random.gen_range(Duration::ZERO..bound));
+                let wait = sleep(self.random.random_range(Duration::ZERO..bound));
                 self.preparing =
                     Some(AbortOnDrop::spawn(ctx, wait, |session: &mut Self, (), ctx| {
                         session.step(SessionEvent::Begin, ctx);

@@ -16,7 +16,7 @@ use protocol::{
     unlock_key::UnlockKey,
     wire::{ClusterSpec, EncryptionKey, KeyRotation, RootCa, node_status},
 };
-use rand::{CryptoRng, RngCore};
+use rand::CryptoRng;
 
 use super::{docker_managers::check_settings, node};
 use crate::control::{Error, validate::ValidCluster};
@@ -44,7 +44,7 @@ pub fn update(
     valid: ValidCluster,
     rotation: KeyRotation,
     now: Timestamp,
-    random: &mut (impl RngCore + CryptoRng),
+    random: &mut impl CryptoRng,
 ) -> Result<(), Error> {
     let stored = get(transaction, id)?.clone();
     let (mut spec, root) = valid.into_parts(&stored.root_ca)?;
@@ -131,7 +131,7 @@ fn set_unlock_key(
     keys: &mut Vec<EncryptionKey>,
     spec: &ClusterSpec,
     rotates: bool,
-    random: &mut (impl RngCore + CryptoRng),
+    random: &mut impl CryptoRng,
 ) -> Result<(), Error> {
     let locks = spec.encryption_config.is_some_and(|config| config.auto_lock_managers);
     if rotates && !locks {
@@ -166,7 +166,7 @@ fn check_expiry(view: &View, before: &ClusterSpec, after: &ClusterSpec) -> Resul
 }
 
 /// Returns the token with a new secret. The old token no longer admits nodes.
-fn rotated(token: &str, random: &mut (impl RngCore + CryptoRng)) -> Result<String, Error> {
+fn rotated(token: &str, random: &mut impl CryptoRng) -> Result<String, Error> {
     let token: JoinToken = token.parse().map_err(|error: InvalidToken| {
         Error::Internal(format!("the stored join token cannot be read: {error}"))
     })?;

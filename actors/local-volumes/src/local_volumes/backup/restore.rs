@@ -6,7 +6,6 @@ use protocol::swarm::{
     ArchivePart, GroupPlacement, LocalVolume, RestoreGroupRequest, RestoreGroupResponse,
     SavedVolume,
 };
-use rand::{RngCore, SeedableRng, rngs::StdRng};
 
 use crate::{
     control::Error,
@@ -130,7 +129,7 @@ impl VolumeCalls {
         request: &RestoreGroupRequest,
     ) -> Result<String, Error> {
         let view = self.store.view();
-        let mut random = self.random.clone();
+        let mut random = self.random.fork();
         let mut unsuitable = Vec::new();
         let mut refusals = Vec::new();
 
@@ -180,7 +179,7 @@ impl VolumeCalls {
         let held = restore.clone();
         let id = lease.id.clone();
         let now = self.now;
-        let mut random = self.random.clone();
+        let mut random = self.random.fork();
         self.write(move |tx| held.hold(tx, &id, now, &mut random)).await?;
 
         for home in &restore.homes {
@@ -244,8 +243,7 @@ impl VolumeCalls {
         }
 
         let now = self.now;
-        // A clone of the generator would repeat the IDs of the tasks that the hold has created.
-        let mut random = StdRng::seed_from_u64(self.random.next_u64());
+        let mut random = self.random.fork();
         self.write(move |tx| folder_users::restart_readers(tx, &restored, now, &mut random)).await
     }
 
@@ -265,8 +263,7 @@ impl VolumeCalls {
 
             let change = change.clone();
             let now = self.now;
-            // A clone of the generator would repeat the IDs of the tasks that earlier writes have created.
-            let mut random = StdRng::seed_from_u64(self.random.next_u64());
+            let mut random = self.random.fork();
             self.write(move |tx| Ok(change.apply(tx, &id, now, &mut random)?)).await?;
         }
         Ok(warnings)

@@ -14,7 +14,7 @@ use protocol::{
     swarm::{LocalVolume, MountPlace, ProjectPath},
     wire::Mount,
 };
-use rand::RngCore;
+use rand::Rng;
 use rollout::NAMESPACE_LABEL;
 
 use super::{refused, transfer::unbound_user};
@@ -78,7 +78,7 @@ pub(crate) fn restart_readers(
     tx: &mut Transaction,
     restored: &[LocalVolume],
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<Vec<String>, Error> {
     let mut notes = Vec::new();
 

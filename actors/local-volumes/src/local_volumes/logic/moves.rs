@@ -15,7 +15,7 @@ use actors_placement::{
 use actors_state::store::{self, Transaction, View};
 use prost_types::Timestamp;
 use protocol::swarm::{BindVolumeRequest, CancelMoveRequest, VolumeMove, volume_move::Phase};
-use rand::RngCore;
+use rand::Rng;
 
 use super::{
     group::{Reach, RebindCause, VolumeGroup},
@@ -182,7 +182,7 @@ pub(crate) fn commit(
     moved: &GroupMove,
     target: &str,
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<(), Error> {
     // During a long copy, the target may have been drained, or the services may have changed.
     let group = &moved.group;

@@ -19,7 +19,7 @@ use protocol::{
     swarm::{BindVolumeRequest, CopyFault, LocalVolume, VolumeRecord},
     wire::node_status::State,
 };
-use rand::RngCore;
+use rand::Rng;
 
 use super::{
     generations,
@@ -164,7 +164,7 @@ impl CopyChoice {
         &self,
         tx: &mut Transaction,
         now: Timestamp,
-        random: &mut impl RngCore,
+        random: &mut impl Rng,
     ) -> Result<(), Error> {
         self.group.check_free(tx)?;
         self.group.check_current(tx)?;
@@ -216,7 +216,7 @@ pub(crate) fn release(
     tx: &mut Transaction,
     request: &BindVolumeRequest,
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<(), Error> {
     let name = &request.name;
     let stored = record(tx, name);

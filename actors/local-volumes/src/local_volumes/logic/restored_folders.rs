@@ -17,7 +17,7 @@ use protocol::{
     },
     wire::node_status::State,
 };
-use rand::RngCore;
+use rand::Rng;
 
 use super::{
     group::{Reach, VolumeGroup},
@@ -69,7 +69,7 @@ pub(crate) fn record_answers(
     project: &str,
     answers: &Answers,
     now: Timestamp,
-    random: &mut (impl RngCore + Clone),
+    random: &mut impl Rng,
 ) -> Result<(), store::Error> {
     let Some(before) = progress(tx, project) else { return Ok(()) };
 
@@ -165,13 +165,11 @@ fn try_to_adopt(
     node: &str,
     copies: &[LocalVolume],
     now: Timestamp,
-    random: &mut (impl RngCore + Clone),
+    random: &mut impl Rng,
 ) -> bool {
     // A refusal can come after the first writes, so a draft is tried first.
     let mut draft = Transaction::begin(tx);
-    if let Err(error) =
-        adopt_copy(&mut draft, path, node, copies.to_vec(), now, &mut random.clone())
-    {
+    if let Err(error) = adopt_copy(&mut draft, path, node, copies.to_vec(), now, random) {
         tracing::warn!(path = path.path, node_id = node, %error, "newer copy of a folder not adopted");
         return false;
     }
@@ -191,7 +189,7 @@ pub(crate) fn adopt_copy(
     target: &str,
     mut copies: Vec<LocalVolume>,
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<(), Error> {
     let group = VolumeGroup::reaching(tx, &path.name(), &path.node_id, Reach::Needs)?;
     group.check_free(tx)?;

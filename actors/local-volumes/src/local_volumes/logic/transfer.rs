@@ -15,7 +15,7 @@ use protocol::{
     swarm::{CopyExpectation, LocalVolume, PlaceUse, VolumeCatalog, VolumeRecord},
     wire::node_status::State,
 };
-use rand::RngCore;
+use rand::Rng;
 
 use super::{
     backup::uses,
@@ -115,7 +115,7 @@ pub(crate) fn begin_hold(
     group: &VolumeGroup,
     id: &str,
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<(), Error> {
     check_no_docker_manager(tx, "would start the tasks too early")?;
 

@@ -2,7 +2,6 @@
 
 use actors_sessions::exec::HoldLease;
 use protocol::swarm::{VolumeMove, volume_move::Phase};
-use rand::{RngCore, SeedableRng, rngs::StdRng};
 
 use super::target::MeasuredCopy;
 use crate::{
@@ -39,8 +38,7 @@ impl VolumeCalls {
 
         let id = lease.id.clone();
         let now = self.now;
-        // A clone of the generator would repeat the IDs of the tasks that the hold has created.
-        let mut random = StdRng::seed_from_u64(self.random.clone().next_u64());
+        let mut random = self.random.fork();
         self.write(move |tx| moves::commit(tx, &id, &moved, &target, now, &mut random)).await
     }
 
@@ -79,15 +77,14 @@ impl VolumeCalls {
         let group = plan.moved.group.clone();
         let target = plan.target.clone();
         let now = self.now;
-        let mut random = self.random.clone();
 
-        self.hold_in_turn(&plan.moved.group, lease, move |tx| {
+        self.hold_in_turn(&plan.moved.group, lease, move |tx, random| {
             moves::update(tx, &id, |stored| {
                 stored.set_phase(Phase::Stopping);
                 stored.to_node_id = target;
                 stored.steps.push(format!("stopping the tasks of {}", group.volumes.join(", ")));
             })?;
-            begin_hold(tx, &group, &id, now, &mut random)
+            begin_hold(tx, &group, &id, now, random)
         })
         .await?;
 

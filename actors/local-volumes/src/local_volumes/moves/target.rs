@@ -109,7 +109,7 @@ impl VolumeCalls {
     /// Fails if a group cannot move to a node, as far as the store knows.
     fn check_suitable(&self, view: &View, moved: &GroupMove, node: &str) -> Result<(), Error> {
         let mut draft = Transaction::begin(view);
-        moved.relocate(&mut draft, node, self.now, &mut self.random.clone())?;
+        moved.relocate(&mut draft, node, self.now, &mut self.random.fork())?;
 
         match moved.group.rival(view, node).or_else(|| newer_copy_on(view, &moved.group, node)) {
             Some(reason) => Err(refused(format!("node {}: {reason}", view.node_name(node)))),

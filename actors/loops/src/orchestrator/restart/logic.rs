@@ -20,7 +20,7 @@ use protocol::{
     wire::{TaskSpec, service_spec::Mode},
     workload::TaskRole,
 };
-use rand::RngCore;
+use rand::Rng;
 
 use super::{
     super::{
@@ -342,7 +342,7 @@ pub(super) fn apply(
     id: &TaskId,
     capacity: &mut TransactionCapacity,
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<bool, Error> {
     let verdict = decide_restart(tx, id, &now);
     let Some(task) = tx.task(id) else { return Ok(true) };

@@ -14,7 +14,7 @@ use protocol::{
     swarm::{NetworkNodes, PrepareRequest},
     wire::Mount,
 };
-use rand::RngCore;
+use rand::Rng;
 use rollout::SERVICES_MAX;
 
 use super::snapshot;
@@ -109,11 +109,7 @@ pub fn volumes_beside_networks(
 }
 
 /// Plans a request that has passed [`check`].
-pub fn prepare(
-    view: &View,
-    request: PrepareRequest,
-    random: &mut impl RngCore,
-) -> PreparedDeployment {
+pub fn prepare(view: &View, request: PrepareRequest, random: &mut impl Rng) -> PreparedDeployment {
     let mut project = snapshot::take_for_deployment(view, &request);
     project.id_prefix = Id::random(random).to_string();
 

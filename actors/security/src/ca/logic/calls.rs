@@ -17,7 +17,7 @@ use protocol::{
         issuance_status::State, node_spec::Membership,
     },
 };
-use rand::RngCore;
+use rand::Rng;
 use subtle::ConstantTimeEq;
 
 use super::is_final;
@@ -56,7 +56,7 @@ pub fn issue(
     tx: &mut Transaction,
     caller: &Caller,
     request: &IssueNodeCertificateRequest,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<IssueNodeCertificateResponse, Error> {
     if request.csr.is_empty() {
         // SwarmKit's text.
@@ -93,7 +93,7 @@ fn renew(
 fn join(
     tx: &mut Transaction,
     request: &IssueNodeCertificateRequest,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<IssueNodeCertificateResponse, Error> {
     let cluster = tx.default_cluster().ok_or_else(no_cluster)?;
     let tokens = cluster.root_ca.join_tokens.as_ref();

@@ -15,7 +15,7 @@ use protocol::{
     objects::Node,
     wire::{Certificate, IssuanceStatus, NodeRole, issuance_status::State, node_spec::Membership},
 };
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 /// The common name of root certificates. It is also a DNS name in every manager's certificate: joining nodes
 /// use it as the server name before they know any manager.
@@ -164,7 +164,7 @@ pub fn renewal_seconds(window: Validity, random: &mut impl Rng) -> i64 {
     let Validity { not_before_seconds, not_after_seconds } = window;
     let minutes = not_after_seconds.saturating_sub(not_before_seconds) / 60;
     let (from, to) = (minutes / 2, minutes * 4 / 5);
-    let minute = if from < to { random.gen_range(from..to) } else { from };
+    let minute = if from < to { random.random_range(from..to) } else { from };
     not_before_seconds.saturating_add(minute.saturating_mul(60))
 }
 
@@ -192,5 +192,5 @@ pub fn renewal_backoff(
         true => BACKOFF_URGENT_MAX,
         false => left.clamp(BACKOFF_URGENT_MAX, BACKOFF_MAX),
     };
-    random.gen_range(Duration::ZERO..bound.min(max))
+    random.random_range(Duration::ZERO..bound.min(max))
 }

@@ -12,7 +12,7 @@ use protocol::{
     token::JoinToken,
     wire::{IssuanceStatus, JoinTokens, RootCa, issuance_status::State, node_status},
 };
-use rand::{CryptoRng, RngCore};
+use rand::CryptoRng;
 
 use super::state;
 use crate::ca::traits::{CertificateInfo, Signer};
@@ -83,7 +83,7 @@ impl RotationStep {
     pub(crate) fn write(
         self,
         tx: &mut Transaction,
-        random: &mut (impl RngCore + CryptoRng),
+        random: &mut impl CryptoRng,
     ) -> Result<(), store::Error> {
         self.nodes.into_iter().try_for_each(|node| tx.update(node))?;
         let Some((issuer, cluster)) = self.completed.zip(tx.default_cluster()) else {
@@ -156,7 +156,7 @@ fn completed(
     root: &RootCa,
     issuer: &CertificateInfo,
     is_fips: bool,
-    random: &mut (impl RngCore + CryptoRng),
+    random: &mut impl CryptoRng,
 ) -> RootCa {
     let next = root.root_rotation.clone().unwrap_or_default();
     let mut token = || {

@@ -10,7 +10,7 @@ use protocol::{
     objects::Cluster,
     wire::{self, EncryptionKey, encryption_key::Algorithm},
 };
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 /// The time between two rotations.
 pub(crate) const ROTATION_INTERVAL: Duration = Duration::from_secs(12 * 60 * 60);
@@ -36,7 +36,7 @@ pub(crate) fn rotate(
 
 fn rotated(cluster: &wire::Cluster, random: &mut StdRng) -> wire::Cluster {
     let mut clock = match cluster.encryption_key_lamport_clock {
-        0 => random.r#gen::<u16>().into(),
+        0 => random.random::<u16>().into(),
         clock => clock,
     };
     let mut all = Vec::new();
@@ -59,7 +59,7 @@ fn rotated(cluster: &wire::Cluster, random: &mut StdRng) -> wire::Cluster {
 }
 
 fn new_key(subsystem: &str, lamport_time: u64, random: &mut StdRng) -> EncryptionKey {
-    let key: [u8; KEY_BYTES] = random.r#gen();
+    let key: [u8; KEY_BYTES] = random.random();
     EncryptionKey {
         subsystem: subsystem.to_owned(),
         algorithm: Algorithm::Aes128Gcm.into(),

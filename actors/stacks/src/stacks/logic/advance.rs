@@ -7,7 +7,7 @@ use actors_state::store::{CHANGES_PER_TRANSACTION, TRANSACTION_BYTES_MAX, Transa
 use prost::Message;
 use prost_types::Timestamp;
 use protocol::swarm::{ReplaceCause, RolloutStep, Stack, StackRevision};
-use rand::RngCore;
+use rand::Rng;
 use rollout::planner::{Operation, Planner, is_change, revives};
 
 use super::{
@@ -45,7 +45,7 @@ pub(super) fn advance(
     planner: &Planner,
     due: &[Operation],
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<RoomForStack, RolloutEnd> {
     if let Some(end) = interference(tx, stack, planner) {
         return Err(end);
@@ -113,7 +113,7 @@ impl Batch<'_> {
         stack: &mut Stack,
         step: &RolloutStep,
         operation: Operation,
-        random: &mut impl RngCore,
+        random: &mut impl Rng,
     ) -> Result<Progress, Error> {
         if is_change(step) {
             self.rights.check(self.planner, step)?;

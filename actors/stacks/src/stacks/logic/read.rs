@@ -19,7 +19,7 @@ use protocol::{
     },
     wire::{Annotations, ContainerSpec, ServiceSpec},
 };
-use rand::RngCore;
+use rand::Rng;
 use rollout::{NAMESPACE_LABEL, compare, planner::Running};
 
 use super::{commands, content, observe, restored_specs, revisions};
@@ -40,7 +40,7 @@ pub(super) fn existing(view: &View, name: &str) -> Result<Stack, Error> {
 
 /// Returns the ticket for a deployment that begins now. Tickets order deployments by their start,
 /// and let the leader recognize a repeated request.
-pub fn ticket(view: &View, now: Timestamp, random: &mut impl RngCore) -> DeploymentTicket {
+pub fn ticket(view: &View, now: Timestamp, random: &mut impl Rng) -> DeploymentTicket {
     DeploymentTicket {
         id: Id::random(random).to_string(),
         index: view.index(),

@@ -10,14 +10,14 @@ use protocol::{
     swarm::{AdoptedVolume, ProjectData, ReportedImage, ServiceImages},
     wire::ServiceSpec,
 };
-use rand::RngCore;
+use rand::Rng;
 use rollout::NAMESPACE_LABEL;
 
 /// If a spec is that of a hook that shares these volumes, reserves an ID for its service, unless that has one.
 pub(super) fn reserve_for_hook(
     tx: &mut Transaction,
     job: &ServiceSpec,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<(), Error> {
     let shares_volumes = job.compose.as_ref().is_some_and(|compose| compose.hook_volumes.is_some());
     let Some(service) = job.hook_owner().filter(|_| shares_volumes) else { return Ok(()) };
@@ -34,7 +34,7 @@ pub(super) fn reserve_for_hook(
 pub(super) fn take(
     tx: &mut Transaction,
     spec: &ServiceSpec,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<ServiceId, Error> {
     let Some((project, mut record)) = record_of(tx, spec) else {
         return Ok(ServiceId::random(random));

@@ -10,7 +10,7 @@ use protocol::{
     objects::{Service, Task, unix_nanos},
     swarm::{ReplaceCause, RolloutStep, StackRevision},
 };
-use rand::RngCore;
+use rand::Rng;
 use rollout::health::{ReplicaCondition, has_failed_update, replica_conditions};
 
 use super::observe;
@@ -38,7 +38,7 @@ pub(super) fn revive(
     step: &RolloutStep,
     revision: &StackRevision,
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<Revival, Error> {
     let Some(service) = observe::service(tx, step).cloned() else { return Ok(Revival::Finished) };
 

@@ -11,7 +11,7 @@ use protocol::{
     swarm::{ReplaceCause, RolloutStep, Stack, StackRevision, rollout_step::Action},
     wire::{self, ServiceSpec},
 };
-use rand::RngCore;
+use rand::Rng;
 use rollout::planner::{Operation, Planner, is_change};
 
 use super::{observe, reserved_ids, revisions};
@@ -84,7 +84,7 @@ impl ServiceWrite {
         step: &RolloutStep,
         revision: &StackRevision,
         now: Timestamp,
-        random: &mut impl RngCore,
+        random: &mut impl Rng,
     ) -> Result<(), Error> {
         let mut valid = match self {
             Self::Put(valid) => valid,

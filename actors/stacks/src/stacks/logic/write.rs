@@ -6,7 +6,7 @@ use std::sync::Arc;
 use actors_state::store::{self, Transaction};
 use prost_types::Timestamp;
 use protocol::swarm::{Stack, StackPart};
-use rand::RngCore;
+use rand::Rng;
 use rollout::planner::{Operation, Planner};
 
 use super::{
@@ -46,7 +46,7 @@ impl StackWrite {
         tx: &mut Transaction,
         name: &str,
         now: Timestamp,
-        random: &mut impl RngCore,
+        random: &mut impl Rng,
     ) -> Result<(), store::Error> {
         let mut stack = tx.state::<Stack>(name).unwrap_or_default();
 

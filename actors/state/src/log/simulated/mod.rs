@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 pub use self::{cipher::TestCipher, mount::Mount};
 
@@ -312,7 +312,7 @@ enum PowerLossOutcome {
 
 impl PowerLossOutcome {
     fn draw(random: &mut StdRng) -> Self {
-        match random.gen_range(0..4) {
+        match random.random_range(0..4) {
             0 => Self::Nothing,
             1 => Self::Writes,
             _ => Self::Sectors,
@@ -320,7 +320,7 @@ impl PowerLossOutcome {
     }
 
     fn keeps(self, random: &mut StdRng) -> bool {
-        self != Self::Nothing && random.gen_bool(0.5)
+        self != Self::Nothing && random.random_bool(0.5)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{cell::RefCell, io, ops::Range, rc::Rc, time::Duration};
 
 use futures_util::{FutureExt, future::LocalBoxFuture};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{
     super::{Disk, File},
@@ -52,7 +52,7 @@ impl Mount {
         async move {
             let time = mount.if_mounted(|state| {
                 let Range { start, end } = state.behavior.sync_time;
-                Ok(if start < end { state.random.gen_range(start..end) } else { start })
+                Ok(if start < end { state.random.random_range(start..end) } else { start })
             })?;
             mount.wait_for_sync(time).await?;
             mount.change(then)

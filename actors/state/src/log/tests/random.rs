@@ -1,7 +1,7 @@
 //! Random histories with crashes at any point, and random bytes.
 
 use proptest::{collection::vec, prelude::*};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
 use crate::{
@@ -49,25 +49,25 @@ impl Model {
     /// Draws a step that raft could request.
     fn draw(&self, random: &mut StdRng) -> Step {
         let HardState { term, commit, .. } = self.hard_state;
-        match random.gen_range(0..12) {
+        match random.random_range(0..12) {
             0 if commit > self.base() => {
-                let index = random.gen_range(self.base() + 1..=commit);
+                let index = random.random_range(self.base() + 1..=commit);
                 let entry = self.entries.iter().find(|entry| entry.index == index).unwrap();
-                Step::Save(index, entry.term, random.gen_range(0..80))
+                Step::Save(index, entry.term, random.random_range(0..80))
             }
-            1 if random.gen_bool(0.3) => {
-                let index = random.gen_range(commit + 1..commit + 10);
-                Step::Install(index, term.max(1), random.gen_range(0..80))
+            1 if random.random_bool(0.3) => {
+                let index = random.random_range(commit + 1..commit + 10);
+                Step::Install(index, term.max(1), random.random_range(0..80))
             }
-            2 => Step::Compact(random.gen_range(0..=self.last())),
+            2 => Step::Compact(random.random_range(0..=self.last())),
             _ => {
-                let term = term.max(1) + u64::from(random.gen_bool(0.2));
-                let first = random.gen_range(commit + 1..=self.last() + 1);
-                let count = random.gen_range(0..8);
+                let term = term.max(1) + u64::from(random.random_bool(0.2));
+                let first = random.random_range(commit + 1..=self.last() + 1);
+                let count = random.random_range(0..8);
                 let entries = entries(first..first + count, term);
                 let last = if count == 0 { self.last() } else { first + count - 1 };
-                let commit = random.gen_range(commit..=last);
-                let hard_state = (random.gen_bool(0.7) || term > self.hard_state.term)
+                let commit = random.random_range(commit..=last);
+                let hard_state = (random.random_bool(0.7) || term > self.hard_state.term)
                     .then_some(HardState { term, vote: 0, commit });
                 Step::Append(Append { entries, hard_state })
             }
@@ -132,7 +132,7 @@ async fn run_incarnations(seed: u64) {
     let mut model = find(&rig).await;
     for incarnation in 0..4 {
         disk.set_behavior(DiskBehavior {
-            changes_until_off: Some(random.gen_range(0..120)),
+            changes_until_off: Some(random.random_range(0..120)),
             sync_time: Duration::ZERO..Duration::from_millis(3),
             ..DiskBehavior::default()
         });
@@ -144,7 +144,7 @@ async fn run_incarnations(seed: u64) {
         let mut acknowledged = 0;
         while model.begun && acknowledged + 1 == models.len() {
             let mut asked = Vec::new();
-            for _ in 0..random.gen_range(1..5) {
+            for _ in 0..random.random_range(1..5) {
                 let mut next = models.last().unwrap().clone();
                 let step = next.draw(&mut random);
                 // Requests other than appends are sent alone, as raft does.
@@ -164,7 +164,7 @@ async fn run_incarnations(seed: u64) {
             assert!(answers[succeeded..].iter().all(Result::is_err), "seed {seed}: {answers:?}");
             acknowledged += succeeded;
         }
-        let crash = if random.gen_bool(0.3) { Crash::Process } else { Crash::Power };
+        let crash = if random.random_bool(0.3) { Crash::Process } else { Crash::Power };
         rig = rig.crash(&disk, crash);
         let found = find(&rig).await;
         if !models[0].begun {

@@ -378,7 +378,7 @@ fn service_that_cannot_get_its_mounts_is_refused() {
         ("volumes: [/srv:/a], devices: [/dev/fuse]", N1, "node n1"),
     ] {
         let refusal = Cluster::default().plan(checkout(keys).path(), from).err().unwrap();
-        assert!(refusal.to_string().contains(expected), "{refusal}");
+        assert!(refusal.contains(expected), "{refusal}");
     }
 }
 

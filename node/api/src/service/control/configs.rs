@@ -6,6 +6,7 @@ use actors_manager::control::{
     validate::{self, ValidConfig},
 };
 use actors_state::store::Transaction;
+use protocol::random::os_random;
 use protocol::{
     id::ConfigId,
     wire::{
@@ -14,7 +15,6 @@ use protocol::{
         UpdateConfigRequest, UpdateConfigResponse,
     },
 };
-use rand::rngs::OsRng;
 use tonic::Response;
 
 use super::{Control, ControlResult, answer, checked};
@@ -25,7 +25,7 @@ pub(super) async fn create(
     request: CreateConfigRequest,
 ) -> ControlResult<CreateConfigResponse> {
     let valid = checked(ValidConfig::try_from(request.spec))?;
-    let id = ConfigId::random(&mut OsRng);
+    let id = ConfigId::random(&mut os_random());
     let created = id.clone();
     let view = control.write(move |transaction| config::create(transaction, &id, valid)).await?;
     let found = config::get(&view, created.as_str());

@@ -24,6 +24,7 @@ use actors_runtime::environment::Clock;
 use actors_state::store::{Store, Transaction, View};
 use node_transport::identity::RootSigner;
 use prost_types::Timestamp;
+use protocol::random::os_random;
 use protocol::{
     harm,
     id::{ExtensionId, ResourceId, ServiceId},
@@ -31,7 +32,6 @@ use protocol::{
     settings,
     wire::{self, control_server, update_service_request::Rollback},
 };
-use rand::rngs::OsRng;
 use rollout::plan::consequences::Occasion;
 use tonic::{Request, Response, Status};
 
@@ -158,7 +158,7 @@ impl control_server::Control for Control {
         let valid = checked(valid.with_root_of(stored, &self.signer, &now).await)?;
 
         let change = move |transaction: &mut Transaction| {
-            cluster::update(transaction, &id, version, valid, rotation, now, &mut OsRng)
+            cluster::update(transaction, &id, version, valid, rotation, now, &mut os_random())
         };
         let view = self.write(change).await?;
         answer(cluster::get(&view, &updated), cluster::to_response, |cluster| {
@@ -238,7 +238,7 @@ impl control_server::Control for Control {
         let client = client_program(&request);
         let accepted = harm::accepted_by(&request);
         let valid = checked(ValidService::try_from(request.into_inner().spec))?;
-        let (id, now) = (ServiceId::random(&mut OsRng), self.now());
+        let (id, now) = (ServiceId::random(&mut os_random()), self.now());
         checked(task_payloads::check(&self.leadership.store.view(), id.as_str(), &valid))?;
 
         let created = id.clone();
@@ -374,7 +374,7 @@ impl control_server::Control for Control {
         &self,
         request: Request<wire::CreateExtensionRequest>,
     ) -> ControlResult<wire::CreateExtensionResponse> {
-        let (id, request) = (ExtensionId::random(&mut OsRng), request.into_inner());
+        let (id, request) = (ExtensionId::random(&mut os_random()), request.into_inner());
         let created = id.clone();
         let change =
             move |transaction: &mut Transaction| extension::create(transaction, &id, request);
@@ -407,7 +407,7 @@ impl control_server::Control for Control {
         &self,
         request: Request<wire::CreateResourceRequest>,
     ) -> ControlResult<wire::CreateResourceResponse> {
-        let (id, request) = (ResourceId::random(&mut OsRng), request.into_inner());
+        let (id, request) = (ResourceId::random(&mut os_random()), request.into_inner());
         let created = id.clone();
         let change =
             move |transaction: &mut Transaction| resource::create(transaction, &id, request);

@@ -1,6 +1,7 @@
 //! The calls about networks.
 
 use actors_manager::control::{list, logic::network, validate::ValidNetwork};
+use protocol::random::os_random;
 use protocol::{
     id::NetworkId,
     wire::{
@@ -9,7 +10,6 @@ use protocol::{
         RemoveNetworkResponse,
     },
 };
-use rand::rngs::OsRng;
 use tonic::Response;
 
 use super::{Control, ControlResult, answer, checked};
@@ -20,7 +20,7 @@ pub(super) async fn create(
     request: CreateNetworkRequest,
 ) -> ControlResult<CreateNetworkResponse> {
     let valid = checked(ValidNetwork::try_from(request.spec))?;
-    let id = NetworkId::random(&mut OsRng);
+    let id = NetworkId::random(&mut os_random());
     let created = id.clone();
     let view = control.write(move |transaction| network::create(transaction, &id, valid)).await?;
     let found = network::get(&view, created.as_str());

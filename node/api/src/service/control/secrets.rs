@@ -6,6 +6,7 @@ use actors_manager::control::{
     validate::{self, ValidSecret},
 };
 use actors_state::store::Transaction;
+use protocol::random::os_random;
 use protocol::{
     id::SecretId,
     wire::{
@@ -14,7 +15,6 @@ use protocol::{
         UpdateSecretRequest, UpdateSecretResponse,
     },
 };
-use rand::rngs::OsRng;
 use tonic::Response;
 
 use super::{Control, ControlResult, answer, checked};
@@ -25,7 +25,7 @@ pub(super) async fn create(
     request: CreateSecretRequest,
 ) -> ControlResult<CreateSecretResponse> {
     let valid = checked(ValidSecret::try_from(request.spec))?;
-    let id = SecretId::random(&mut OsRng);
+    let id = SecretId::random(&mut os_random());
     let created = id.clone();
     let view = control.write(move |transaction| secret::create(transaction, &id, valid)).await?;
     let found = secret::get(&view, created.as_str());

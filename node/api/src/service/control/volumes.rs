@@ -1,6 +1,7 @@
 //! The calls about cluster volumes.
 
 use actors_manager::control::{list, logic::volume, validate::ValidVolume};
+use protocol::random::os_random;
 use protocol::{
     id::VolumeId,
     wire::{
@@ -9,7 +10,6 @@ use protocol::{
         UpdateVolumeRequest, UpdateVolumeResponse, Volume,
     },
 };
-use rand::rngs::OsRng;
 use tonic::Response;
 
 use super::{Control, ControlResult, answer, checked};
@@ -20,7 +20,7 @@ pub(super) async fn create(
     request: CreateVolumeRequest,
 ) -> ControlResult<CreateVolumeResponse> {
     let valid = checked(ValidVolume::try_from(request.spec))?;
-    let id = VolumeId::random(&mut OsRng);
+    let id = VolumeId::random(&mut os_random());
     let created = id.clone();
     let view = control.write(move |transaction| volume::create(transaction, &id, valid)).await?;
     let found = volume::get(&view, created.as_str());

@@ -11,8 +11,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use node_transport::remote::{
     ConnectionKind, LeaderConnections, MemberAddresses, PresentedCertificate, error_chain,
 };
+use protocol::random::os_random;
 use protocol::rpc::Rpc;
-use rand::{Rng, rngs::OsRng};
+use rand::RngExt;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Status, body::Body};
 use tower::ServiceExt;
@@ -423,7 +424,7 @@ fn is_of_agent(rpc: &Rpc) -> bool {
 
 /// Resolves within minutes after this node has replaced the certificate that it presented.
 async fn is_replaced(shown: PresentedCertificate) {
-    let moment = OsRng.gen_range(Duration::ZERO..STREAM_ROTATION_PERIOD);
+    let moment = os_random().random_range(Duration::ZERO..STREAM_ROTATION_PERIOD);
     sleep(moment).await;
     while !shown.is_outdated() {
         sleep(STREAM_ROTATION_PERIOD).await;

@@ -31,8 +31,9 @@ use node_transport::{
     remote::{MemberAddresses, PeerConnections, RaftTransport, RemoteListener, TransportConfig},
     socket::ControlSocket,
 };
+use protocol::random::os_random;
 use protocol::{swarm::ManagerDescription, wire::NodeRole};
-use rand::{Rng, rngs::OsRng};
+use rand::RngExt;
 use rustls::ClientConfig;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -107,7 +108,7 @@ impl ManagerRuntime {
 
         let founds = identity.root_key_pem.is_some();
         let mut config =
-            raft::Config::single_member(member(&identity), address.clone(), OsRng.r#gen());
+            raft::Config::single_member(member(&identity), address.clone(), os_random().random());
         let port = if founds || has_log(&folder)? {
             join::remove_saved_response(&folder).context("cannot write raft directory")?;
             port
@@ -287,7 +288,7 @@ fn reachable_address(node: &NodeContext, advertised: String) -> String {
 /// Returns the identity with which a new log begins.
 fn member(identity: &Identity) -> log::LogIdentity {
     log::LogIdentity {
-        raft_id: OsRng.gen_range(1..=u64::MAX),
+        raft_id: os_random().random_range(1..=u64::MAX),
         node_id: identity.node_id().to_string(),
         cluster_id: identity.cluster_id().to_string(),
     }

@@ -9,7 +9,7 @@ use http::StatusCode;
 use network::GATEWAY;
 use node_containers::{AttachedNetwork, REQUEST_OPTION};
 use protocol::id::Id;
-use rand::rngs::OsRng;
+use protocol::random::os_random;
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -108,7 +108,7 @@ async fn prepare_networks(call: &Call, body: &mut Value) -> Result<Vec<Attachmen
 /// without a name gets a random one here, because its attachments need a key.
 fn planned_container(call: &Call, body: &Value) -> Value {
     let name = match call.text("name") {
-        "" => Id::random(&mut OsRng).to_string(),
+        "" => Id::random(&mut os_random()).to_string(),
         name => name.to_owned(),
     };
     json!({ "Name": name, "Config": body, "HostConfig": body["HostConfig"] })

@@ -10,7 +10,7 @@ use protocol::wire::NodeTlsInfo;
 use rustls::{
     ClientConfig, ConfigBuilder, ServerConfig, SignatureScheme, WantsVerifier,
     client::{ResolvesClientCert, Resumption, danger::ServerCertVerifier},
-    crypto::{CryptoProvider, ring::default_provider},
+    crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer},
     server::{ClientHello, NoServerSessionStorage, ResolvesServerCert},
     sign::CertifiedKey,
@@ -41,7 +41,7 @@ impl Credentials {
         key: &PrivatePkcs8KeyDer<'static>,
         roots: &[CertificateDer<'static>],
     ) -> Result<Arc<Self>, rustls::Error> {
-        let provider = Arc::new(default_provider());
+        let provider = Arc::new(node_os::crypto::provider());
         let certified = ArcSwap::from_pointee(certified(&provider, chain, key)?);
         let (tls_info, trusted) = (tls_info(chain, roots), ArcSwap::from_pointee(roots.to_vec()));
         let roots = Arc::new(ArcSwap::from_pointee(Roots::new(&provider, roots)?));
@@ -153,7 +153,7 @@ impl Credentials {
 pub fn anonymous_config(
     roots: Option<&[CertificateDer<'static>]>,
 ) -> Result<Arc<ClientConfig>, rustls::Error> {
-    let provider = Arc::new(default_provider());
+    let provider = Arc::new(node_os::crypto::provider());
     let verifier: Arc<dyn ServerCertVerifier> = match roots {
         Some(roots) => {
             let roots = Arc::new(ArcSwap::from_pointee(Roots::new(&provider, roots)?));
@@ -172,7 +172,7 @@ pub(super) fn external_config(
     roots: &[CertificateDer<'static>],
     credentials: Option<&Arc<Credentials>>,
 ) -> Result<Arc<ClientConfig>, rustls::Error> {
-    let provider = Arc::new(default_provider());
+    let provider = Arc::new(node_os::crypto::provider());
     let roots = Arc::new(ArcSwap::from_pointee(Roots::new(&provider, roots)?));
     let config =
         client(&provider, Arc::new(ServerVerifier::new(&provider, roots, ExpiryPolicy::Valid)))?;

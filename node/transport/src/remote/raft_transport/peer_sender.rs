@@ -6,12 +6,13 @@ use std::{pin::pin, time::Duration};
 use actors_runtime::supervision::{ExponentialBackoff, Recipient};
 use actors_state::raft::{DeliveryReport, DeliveryStatus, MemberRemoved};
 use futures_util::future::{BoxFuture, OptionFuture};
+use protocol::random::os_random;
 use protocol::{
     error_code::ErrorCode,
     raftpb::{self, MessageType},
     wire::{ResolveAddressRequest, raft_client::RaftClient},
 };
-use rand::{Rng, rngs::OsRng};
+use rand::RngExt;
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep, timeout},
@@ -283,7 +284,10 @@ impl PeerSender {
             match self.connect().await {
                 Err(DialError::Refused { .. }) => {
                     self.report(DeliveryStatus::ConnectionRefused).await;
-                    sleep(Duration::from_millis(OsRng.gen_range(REFUSED_REPORT_INTERVAL_MS))).await;
+                    sleep(Duration::from_millis(
+                        os_random().random_range(REFUSED_REPORT_INTERVAL_MS),
+                    ))
+                    .await;
                 }
                 Err(DialError::Handshake { .. }) if dropped < DROPPED_MAX => {
                     dropped += 1;

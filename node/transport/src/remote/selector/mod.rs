@@ -22,7 +22,7 @@ use protocol::{
     id::NodeId,
     wire::{NodeRole, issuance_status},
 };
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use rustls::ClientConfig;
 
 use self::connection::RemoteDispatcherConnection;
@@ -116,7 +116,7 @@ impl traits::ManagerSelector for WeightedSelector {
             return Box::pin(ready(Err(ManagerError::Removed(refusal))));
         }
 
-        let draw = self.random.borrow_mut().r#gen();
+        let draw = self.random.borrow_mut().random();
         let connect = |remote| {
             let remotes = self.remotes.clone();
             let tls = self.tls.clone();

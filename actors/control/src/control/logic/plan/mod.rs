@@ -20,7 +20,7 @@ use protocol::{
     release::ClientProgram,
     swarm::{PlanRequest, PlanResponse, PlannedTask, planned_task::Action},
 };
-use rand::RngCore;
+use rand::Rng;
 
 use self::{
     changes::changes,
@@ -45,7 +45,7 @@ pub fn answer(
     view: &View,
     request: PlanRequest,
     now: PlanTime,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<PlanResponse, Error> {
     let mut tx = Transaction::begin(view);
     let id = write_spec(&mut tx, request, now, random)?;
@@ -75,7 +75,7 @@ fn write_spec(
     tx: &mut Transaction,
     request: PlanRequest,
     now: PlanTime,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<ServiceId, Error> {
     let PlanRequest { spec, service_id, service_version } = request;
 

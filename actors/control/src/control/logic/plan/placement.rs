@@ -20,7 +20,7 @@ use protocol::{
     swarm::planned_task::Action,
     wire::{Endpoint, update_config::UpdateOrder},
 };
-use rand::RngCore;
+use rand::Rng;
 
 /// The number of nodes and tasks that the scheduler evaluates in one pass.
 const STEPS: usize = 4096;
@@ -41,7 +41,7 @@ pub(super) fn placed<'c>(
     service: &Service,
     changes: &[(&'c Instance, &Action)],
     now: PlanTime,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<BTreeMap<&'c Instance, PlannedPlace>, Error> {
     let mut plan = PlacementPlan::new(view, service);
     // Outdated tasks that find no room in the present state do not get what the update frees.
@@ -139,11 +139,7 @@ impl<'c> PlacementPlan<'c> {
         }
     }
 
-    fn create(
-        &mut self,
-        instance: &'c Instance,
-        random: &mut impl RngCore,
-    ) -> Result<TaskId, Error> {
+    fn create(&mut self, instance: &'c Instance, random: &mut impl Rng) -> Result<TaskId, Error> {
         let (slot, node_id) = match instance {
             Instance::Slot(slot) => (*slot, Default::default()),
             Instance::Node(node_id) => (0, node_id.clone()),

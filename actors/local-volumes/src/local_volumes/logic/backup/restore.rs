@@ -26,7 +26,7 @@ use protocol::{
     },
     wire::node_status::State,
 };
-use rand::RngCore;
+use rand::Rng;
 
 use super::{paths, uses};
 use crate::local_volumes::logic::restored_folders;
@@ -227,7 +227,7 @@ impl GroupRestore {
         view: &View,
         node: &Arc<Node>,
         now: Timestamp,
-        random: &mut impl RngCore,
+        random: &mut impl Rng,
     ) -> Result<(), Error> {
         let target = node.id.as_str();
         let mut draft = Transaction::begin(view);
@@ -258,7 +258,7 @@ impl GroupRestore {
         tx: &mut Transaction,
         id: &str,
         now: Timestamp,
-        random: &mut impl RngCore,
+        random: &mut impl Rng,
     ) -> Result<(), Error> {
         let current = Self::new(tx, self.saved.clone())?;
         if current

@@ -33,7 +33,7 @@ use protocol::{
         CopyRecord, ProjectPath, Sticky, UnfinishedRestore, VolumeBinding, VolumeMove, VolumeRecord,
     },
 };
-use rand::RngCore;
+use rand::Rng;
 
 use super::{generations, has_data_on, is_held, refused};
 use crate::control::Error;
@@ -236,7 +236,7 @@ impl VolumeGroup {
         &self,
         tx: &mut Transaction,
         now: Timestamp,
-        random: &mut impl RngCore,
+        random: &mut impl Rng,
     ) -> Result<(), store::Error> {
         for task in self.live_tasks(tx) {
             if is_wanted(&task) {

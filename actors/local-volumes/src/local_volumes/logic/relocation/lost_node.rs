@@ -17,7 +17,7 @@ use protocol::{
     swarm::{ProjectPath, ProjectRecord, Relocation},
     wire::ServiceSpec,
 };
-use rand::RngCore;
+use rand::Rng;
 use rollout::NAMESPACE_LABEL;
 
 use super::services::rewrite;
@@ -86,7 +86,7 @@ impl PinChange {
         tx: &mut Transaction,
         id: &ServiceId,
         now: Timestamp,
-        random: &mut impl RngCore,
+        random: &mut impl Rng,
     ) -> Result<(), Error> {
         let Some(service) = tx.service(id).cloned() else { return Ok(()) };
 

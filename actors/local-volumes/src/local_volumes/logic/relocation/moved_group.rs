@@ -14,7 +14,7 @@ use protocol::{
     project_path::INNER_FOLDERS_SINCE,
     swarm::{LocalVolume, ProjectPath, Relocation, Stack, VolumeBinding, VolumeRecord},
 };
-use rand::RngCore;
+use rand::Rng;
 
 use super::services::rewrite;
 use crate::{
@@ -106,7 +106,7 @@ impl GroupMove {
         tx: &mut Transaction,
         target: &str,
         now: Timestamp,
-        random: &mut impl RngCore,
+        random: &mut impl Rng,
     ) -> Result<(), Error> {
         let Some(node) = tx.node(&target.into()).cloned() else {
             return Err(refused("the target was removed from the cluster"));
@@ -146,7 +146,7 @@ impl GroupMove {
         project: &str,
         target: &str,
         now: Timestamp,
-        random: &mut impl RngCore,
+        random: &mut impl Rng,
     ) -> Result<(), Error> {
         let pinned = self.group.pinned.iter().filter(|pinned| pinned.project == project);
         let services =

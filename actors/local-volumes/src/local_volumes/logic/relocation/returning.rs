@@ -12,7 +12,7 @@ use protocol::{
     swarm::{CopyRecord, FolderOriginal, VolumeBinding, VolumeMove, folder_original::Step},
     wire::Mount,
 };
-use rand::RngCore;
+use rand::Rng;
 use rollout::NAMESPACE_LABEL;
 
 use super::{moved_group::check_no_rollout, services::rewrite};
@@ -79,7 +79,7 @@ pub(crate) fn commit_return(
     original: FolderOriginal,
     moved: &VolumeMove,
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<(), Error> {
     let volume = original.volume.clone();
     let path = original.path.clone().unwrap_or_default();

@@ -8,7 +8,7 @@ use protocol::{
     objects::{Service, TaskState},
     wire::{ServiceSpec, service_spec::Mode},
 };
-use rand::RngCore;
+use rand::Rng;
 
 /// Changes the present spec and all to which it can be rolled back, and replaces the tasks. This is no update of the
 /// service, which would run a job again, start canaries, and make the old node the target of a rollback.
@@ -19,7 +19,7 @@ pub(super) fn rewrite(
     stored: &Service,
     change: impl Fn(&mut ServiceSpec),
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<(), Error> {
     let mut service = with_facts(tx, stored).unwrap_or_else(|| stored.clone());
     service.edit_all_specs(change);

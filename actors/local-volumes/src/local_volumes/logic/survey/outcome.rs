@@ -14,7 +14,7 @@ use protocol::{
     reason::StatusReason,
     swarm::{CopyFault, CopyRecord, VolumeBinding, VolumeRecord, copy_expectation::Phase},
 };
-use rand::RngCore;
+use rand::Rng;
 
 use super::{KnownCopies, RestoreProgress, VolumeSurvey, due_mark};
 use crate::local_volumes::logic::{
@@ -125,7 +125,7 @@ impl SurveyOutcome {
         &self,
         tx: &mut Transaction,
         now: Timestamp,
-        random: &mut impl RngCore,
+        random: &mut impl Rng,
     ) -> Result<(), Error> {
         let volume = &self.volume;
         if KnownCopies::read(tx, volume) != self.basis {
@@ -206,7 +206,7 @@ fn follow_with_pins(
     node: &str,
     successor: &str,
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<(), Error> {
     if tx.node(&node.into()).is_some() {
         return Ok(());

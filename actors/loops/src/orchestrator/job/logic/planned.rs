@@ -15,7 +15,7 @@ use protocol::{
     id::{ServiceId, TaskId},
     objects::{Service, Task, TaskState},
 };
-use rand::RngCore;
+use rand::Rng;
 
 use crate::orchestrator::{
     instance::Instance,
@@ -95,7 +95,7 @@ pub(crate) fn apply(
     planned: BTreeSet<PlannedInstance>,
     decide: impl Fn(&View, &Service, &Instance) -> InstanceChange,
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<BTreeSet<PlannedInstance>, Error> {
     let mut templates = BTreeMap::new();
     TransactionCapacity::fill(planned, |one, capacity| {

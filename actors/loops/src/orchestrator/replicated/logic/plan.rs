@@ -17,7 +17,7 @@ use protocol::{
     id::ServiceId,
     objects::{Task, TaskState},
 };
-use rand::RngCore;
+use rand::Rng;
 
 use super::{SlotChange, service_scan::ServiceScan, task_ids::TaskIdGenerator, updated, version};
 use crate::orchestrator::{
@@ -135,7 +135,7 @@ pub fn apply(
     tx: &mut Transaction,
     steps: BTreeSet<PlannedChange>,
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<BTreeSet<PlannedChange>, Error> {
     let mut capacity = TransactionCapacity::new();
     let mut templates = BTreeMap::new();

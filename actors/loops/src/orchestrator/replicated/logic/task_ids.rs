@@ -4,7 +4,7 @@
 //! map, so each of these steps reads and copies a few leaves, not one for each task.
 
 use protocol::id::TaskId;
-use rand::RngCore;
+use rand::Rng;
 
 /// Fewer tasks gain little, and keep IDs that are easy to tell apart.
 const GROUP_MIN: usize = 100;
@@ -17,13 +17,13 @@ pub(super) struct TaskIdGenerator {
 }
 
 impl TaskIdGenerator {
-    pub(super) fn new(tasks: usize, random: &mut impl RngCore) -> Self {
+    pub(super) fn new(tasks: usize, random: &mut impl Rng) -> Self {
         let prefix = (tasks >= GROUP_MIN)
             .then(|| TaskId::random(random).as_str()[..PREFIX_CHARS].to_owned());
         Self { prefix: prefix.unwrap_or_default() }
     }
 
-    pub(super) fn generate(&self, random: &mut impl RngCore) -> TaskId {
+    pub(super) fn generate(&self, random: &mut impl Rng) -> TaskId {
         [self.prefix.as_str(), &TaskId::random(random).as_str()[self.prefix.len()..]]
             .concat()
             .into()

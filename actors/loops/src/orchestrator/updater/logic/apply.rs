@@ -20,7 +20,7 @@ use protocol::{
     swarm::{UpdateReason, update_reason::Kind},
     wire::{self, UpdateStatus, update_config::UpdateOrder, update_status::UpdateState},
 };
-use rand::RngCore;
+use rand::Rng;
 use rollout::isolation;
 
 use super::{
@@ -84,7 +84,7 @@ pub(crate) fn apply(
     planned: &PlannedStep,
     capacity: &mut TransactionCapacity,
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<bool, Error> {
     let service = tx.service(id).filter(|service| has_updates(service));
     let service = service.filter(|service| UpdateBasis::of(service) == planned.basis);
@@ -130,7 +130,7 @@ fn replace(
     step: &UpdateStep,
     capacity: &mut TransactionCapacity,
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<bool, Error> {
     let UpdateStep::Replace { instances, created_max, stopped_first } = step else {
         return Ok(true);

@@ -14,7 +14,7 @@ use protocol::{
     objects::{Service, Task, TaskState},
     workload::TaskRole,
 };
-use rand::RngCore;
+use rand::Rng;
 
 use super::{
     InstanceState, OutdatedState, PhaseTimes, UpdatePhase,
@@ -105,7 +105,7 @@ pub(super) fn apply_drain(
     instances: &[Instance],
     capacity: &mut TransactionCapacity,
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<bool, Error> {
     let template = TaskTemplate::new(tx, service, newest(tx, service), now);
     let written_before = tx.len();

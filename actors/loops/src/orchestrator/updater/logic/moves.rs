@@ -15,7 +15,7 @@ use protocol::{
     wire::update_config::UpdateOrder,
     workload::TaskRole,
 };
-use rand::RngCore;
+use rand::Rng;
 
 use super::{
     InstanceState, OutdatedState, PhaseTimes, UpdatePhase,
@@ -155,7 +155,7 @@ pub(super) fn apply_moves(
     instances: &[Instance],
     capacity: &mut TransactionCapacity,
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<bool, Error> {
     let policy = UpdatePolicy::of_moves(service);
     let template = TaskTemplate::new(tx, service, newest(tx, service), now);

@@ -20,7 +20,7 @@ use protocol::{
     },
     wire,
 };
-use rand::RngCore;
+use rand::Rng;
 use rollout::{
     CONTENT_BYTES_MAX, NAMESPACE_LABEL, SERVICES_MAX,
     compare::named_image,
@@ -70,7 +70,7 @@ impl Submission {
         author: RevisionAuthor,
         client: ClientProgram,
         now: Timestamp,
-        random: &mut impl RngCore,
+        random: &mut impl Rng,
     ) -> Result<Self, Error> {
         let name = &request.name;
         check_name(name)?;
@@ -120,7 +120,7 @@ impl Submission {
         stack: &Stack,
         running: &Running,
         payloads: RevisionPayloads,
-        random: &mut impl RngCore,
+        random: &mut impl Rng,
     ) -> Result<(), Error> {
         let newest = stack.revisions.first();
         let newest_content =
@@ -155,7 +155,7 @@ impl Submission {
         &mut self,
         newest: Option<(&StackRevision, &StackContent)>,
         content: &StackContent,
-        random: &mut impl RngCore,
+        random: &mut impl Rng,
     ) -> Result<(), Error> {
         let can_share = |stored: &StackContent| {
             reruns::is_same_content(stored, content) && reruns::has_planned_places(stored, content)
@@ -181,7 +181,7 @@ impl Submission {
 
     /// Prepares a revision for services that were deployed without one, as by `docker stack deploy`. It has their
     /// present specs, so that a rollback can return to them.
-    fn adopt(&mut self, running: &Running, random: &mut impl RngCore) -> Result<(), Error> {
+    fn adopt(&mut self, running: &Running, random: &mut impl Rng) -> Result<(), Error> {
         let services = running.values().map(as_deployed).collect();
         let content = StackContent { services, ..Default::default() };
 

@@ -12,7 +12,7 @@ use protocol::{
     objects::Service,
     swarm::{RolloutStep, rollout_step::Action},
 };
-use rand::RngCore;
+use rand::Rng;
 use rollout::planner::is_change;
 
 use super::Submission;
@@ -46,7 +46,7 @@ impl Submission {
         &self,
         view: &View,
         needs_objects: bool,
-        random: &mut impl RngCore,
+        random: &mut impl Rng,
     ) -> Result<(), ServiceRefusal> {
         let steps = &self.plan.planned_steps;
         let rights = AuthorRights::new(view, &self.author());

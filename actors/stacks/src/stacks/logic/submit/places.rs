@@ -15,7 +15,7 @@ use protocol::{
     },
     wire::ServiceSpec,
 };
-use rand::RngCore;
+use rand::Rng;
 
 use super::{Submission, check_name, check_not_overtaken, is_stored, stored_or_empty};
 use crate::{
@@ -70,7 +70,7 @@ impl Submission {
         author: RevisionAuthor,
         client: ClientProgram,
         now: Timestamp,
-        random: &mut impl RngCore,
+        random: &mut impl Rng,
     ) -> Result<Self, Error> {
         let specs = request.services.iter().filter_map(|service| service.spec.as_ref());
         data_record::check_upgraded(view, &request.name, specs)?;
@@ -96,7 +96,7 @@ impl Submission {
         author: RevisionAuthor,
         client: ClientProgram,
         now: Timestamp,
-        random: &mut impl RngCore,
+        random: &mut impl Rng,
     ) -> Result<Self, Error> {
         check_name(&request.name)?;
         let stack = stored_or_empty(view, &request.name);

@@ -23,7 +23,7 @@ fn service(key: &str, mounts: &[(&str, &str)]) -> ServiceSpec {
 
 fn losses(deployed: &[&ServiceSpec], wanted: &[&ServiceSpec], facts: &DataFacts) -> usize {
     let mut running = Running::new();
-    for spec in deployed.iter().copied() {
+    for &spec in deployed {
         let service = Service { spec: Some(spec.clone()), ..Default::default() };
         running.insert(spec.name().to_owned(), service);
     }

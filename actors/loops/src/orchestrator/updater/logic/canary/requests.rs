@@ -100,7 +100,7 @@ pub(super) fn promotion_obstacle(requests: &MeasuredRequests) -> Option<String> 
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     use super::*;
 
@@ -140,12 +140,13 @@ mod tests {
             let mut load = ServiceLoad::default();
             (0..traffic.seconds).any(|_| {
                 for _ in 0..traffic.requests_per_second {
-                    if random.gen_ratio(1, 3) {
+                    if random.random_ratio(1, 3) {
                         load.canary_requests += 1;
-                        load.canary_errors += u64::from(random.gen_bool(traffic.canary_error_rate));
+                        load.canary_errors +=
+                            u64::from(random.random_bool(traffic.canary_error_rate));
                     } else {
                         load.old_requests += 1;
-                        load.old_errors += u64::from(random.gen_bool(traffic.old_error_rate));
+                        load.old_errors += u64::from(random.random_bool(traffic.old_error_rate));
                     }
                 }
                 has_more_errors(&load, MARGIN)

@@ -14,7 +14,7 @@ use protocol::{
     wire::update_status::UpdateState,
     workload::{DecisionEvent, TaskRole},
 };
-use rand::RngCore;
+use rand::Rng;
 
 use super::{
     super::{
@@ -54,7 +54,7 @@ pub(crate) fn apply(
     step: &CanaryStep,
     capacity: &mut TransactionCapacity,
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<bool, Error> {
     let next = match step {
         CanaryStep::Retire => return retire(tx, service, capacity),
@@ -110,7 +110,7 @@ fn create_missing(
     service: &Arc<Service>,
     capacity: &mut TransactionCapacity,
     now: Timestamp,
-    random: &mut impl RngCore,
+    random: &mut impl Rng,
 ) -> Result<bool, Error> {
     let slots = CanarySurvey::of(tx, service).missing;
     let template = TaskTemplate::for_role(tx, service, TaskRole::Canary, newest(tx, service), now);
