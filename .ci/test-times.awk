@@ -4,7 +4,7 @@ BEGIN {
     OFS = "\t"
 }
 
-# Running tests/seeds.rs (target/debug/deps/seeds-0704f63b3d431e90)
+# Running tests/seeds.rs (target/debug/build/tests/30314b4417b9aeac/out/seeds-0704f63b3d431e90)
 /^ +Running .*\)$/ {
     program = $NF
     sub(/.*\//, "", program)
