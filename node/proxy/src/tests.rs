@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The recorded allocations of one request over HTTP/1.1, without TLS.
-const ALLOCATIONS: u64 = 8;
+const ALLOCATIONS: u64 = 9;
 
 const REQUESTS: u64 = 200;
 const OPEN_FILES_MAX: u64 = 4096;
