@@ -44,8 +44,10 @@ impl OperatorContext {
         root: String,
     ) -> Result<(Self, Operator), Error> {
         let failed = |error| Error::Failed(format!("cannot create a key: {error}"));
-        let (key, mut params) =
-            (KeyPair::generate().map_err(failed)?, CertificateParams::default());
+        let (key, mut params) = (
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?,
+            CertificateParams::default(),
+        );
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::OrganizationalUnitName, UNIT);
         params.distinguished_name.push(DnType::CommonName, name);

@@ -7,6 +7,7 @@ mod changes;
 pub mod connect;
 pub mod context;
 pub mod convergence;
+mod crypto;
 pub mod diff;
 pub mod drain;
 pub mod error;

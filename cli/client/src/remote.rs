@@ -1,13 +1,12 @@
 //! The connection of an operator: mutual TLS to the first manager that answers. Also checks whether the operator's
 //! role may read the values in specs.
 
-use std::{io, path::Path, sync::Arc, time::Duration};
+use std::{io, path::Path, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, future::select_ok, stream::FuturesUnordered};
 use protocol::{swarm::HistoryRequest, wire::ListClustersRequest};
 use rustls::{
     ClientConfig, RootCertStore,
-    crypto::{CryptoProvider, ring},
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
 use tokio::{
@@ -178,14 +177,8 @@ fn tls_config(context: &OperatorContext) -> Result<ClientConfig, Box<dyn std::er
     let certificate = CertificateDer::from_pem_slice(context.certificate.as_bytes())?;
     let key = PrivateKeyDer::from_pem_slice(context.key.as_bytes())
         .map_err(|_| "its key is not valid PEM")?;
-    Ok(ClientConfig::builder_with_provider(crypto_provider())
+    Ok(ClientConfig::builder_with_provider(crate::crypto::provider())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_client_auth_cert(vec![certificate], key)?)
-}
-
-/// Returns the algorithms of all TLS connections of the client.
-#[expect(deprecated, reason = "ring lacks post-quantum algorithms, but is what the daemon uses")]
-pub(crate) fn crypto_provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
 }

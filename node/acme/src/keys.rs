@@ -48,7 +48,7 @@ fn certificate_params(
 
 /// Creates the local authority, which can sign for hosts but not for further authorities.
 pub(crate) fn create_root(now: i64) -> Result<HttpIssuer, rcgen::Error> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
 
     let common_name = format!("swarm local HTTP authority {now}");
     let mut params = certificate_params(Vec::new(), common_name, now, ROOT_LIFETIME)?;
@@ -67,7 +67,7 @@ pub(crate) fn sign(
 ) -> Result<IssuedCertificate, rcgen::Error> {
     let authority_key = KeyPair::from_pem(&authority.credentials)?;
     let issuer = Issuer::from_ca_cert_pem(&authority.root, authority_key)?;
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
 
     let common_name = host.chars().take(COMMON_NAME_CHARS_MAX).collect();
     let mut params = certificate_params(vec![host.to_owned()], common_name, now, HOST_LIFETIME)?;

@@ -70,7 +70,9 @@ impl HostAuthorities for AcmeClient {
         replaces: Option<&'a str>,
     ) -> AcmeFuture<'a, AcmeOrder> {
         Box::pin(async move {
-            let key = rcgen::KeyPair::generate().map_err(AcmeError::new)?.serialize_pem();
+            let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+                .map_err(AcmeError::new)?
+                .serialize_pem();
 
             let account = log_in(account).await?;
             let replaces = replaces.and_then(certificate_identifier);

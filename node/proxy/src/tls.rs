@@ -121,7 +121,7 @@ fn challenge_certificate(host: &str, challenge: &str) -> Option<Arc<CertifiedKey
 }
 
 fn sign_by_itself(fields: &rcgen::CertificateParams) -> Option<Arc<CertifiedKey>> {
-    let key = rcgen::KeyPair::generate().ok()?;
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
     let certificate = fields.self_signed(&key).ok()?;
     let signer = any_supported_type(&PrivateKeyDer::Pkcs8(key.serialize_der().into())).ok()?;
     Some(Arc::new(CertifiedKey::new(vec![certificate.into()], signer)))

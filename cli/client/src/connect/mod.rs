@@ -210,7 +210,7 @@ fn subject_attribute(certificate: &[u8], identifier: &[u8]) -> Option<String> {
 }
 
 pub(crate) fn unverified() -> io::Result<ClientConfig> {
-    let provider = crate::remote::crypto_provider();
+    let provider = crate::crypto::provider();
     Ok(ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?

@@ -54,7 +54,7 @@ pub enum Error {
 
 /// Returns a new private key: ECDSA on P-256.
 pub(super) fn generate_key() -> Result<KeyPair, Error> {
-    KeyPair::generate().map_err(Error::Issue)
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(Error::Issue)
 }
 
 impl Authority {
