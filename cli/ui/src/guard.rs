@@ -119,7 +119,7 @@ mod tests {
                 .iter()
                 .filter(|(_, value)| !value.is_empty())
                 .fold(Request::builder().method(method).uri(uri), |request, (name, value)| {
-                    request.header(*name, *value)
+                    request.header(*name, value.as_bytes())
                 });
             let response = guard.intercept(&request.body(Default::default()).unwrap());
             assert_eq!(response.map(|it| it.status().as_u16()), expected, "{line} {headers:?}");

@@ -56,8 +56,11 @@ pub(crate) fn error(answer: ProxyAnswer) -> Response<AnswerBody> {
 
 /// Returns a redirect with status 308, after which a client keeps its method and body.
 pub(crate) fn redirect(location: String) -> Result<Response<AnswerBody>, ProxyAnswer> {
+    // A client may send its path as unescaped UTF-8, which a header accepts only as bytes.
+    let location = HeaderValue::try_from(location.into_bytes()).or(Err(BAD_PATH))?;
+
     let mut response = empty(StatusCode::PERMANENT_REDIRECT);
-    response.headers_mut().insert(LOCATION, location.try_into().or(Err(BAD_PATH))?);
+    response.headers_mut().insert(LOCATION, location);
     // The redirect depends on the scheme and the port, which the key of a shared cache may lack.
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("private"));
     Ok(response)
@@ -156,4 +159,18 @@ fn switch_protocols(
         drop(exchange);
     });
     response.map(|_| AnswerBody::Own(None))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn redirect_keeps_a_target_that_is_not_ascii() {
+        let location = "https://a.test/café?q=é";
+
+        let response = redirect(location.to_owned()).unwrap();
+
+        assert_eq!(response.headers()[LOCATION].as_bytes(), location.as_bytes());
+    }
 }
