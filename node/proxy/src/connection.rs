@@ -18,7 +18,6 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::{sleep, timeout},
 };
-use tokio_rustls::TlsAcceptor;
 
 use crate::{
     client::{ClientStream, HttpClient},
@@ -53,8 +52,8 @@ pub(crate) async fn serve(
     match client.scheme {
         ClientScheme::Https => {
             let is_trusted = pool.state.routing.load().trusts(client.peer);
-            let config = if is_trusted { tls.for_trusted_proxies } else { tls.for_clients };
-            let handshake = Box::pin(TlsAcceptor::from(config).accept(stream));
+            let acceptor = if is_trusted { tls.for_trusted_proxies } else { tls.for_clients };
+            let handshake = Box::pin(acceptor.accept(stream));
             let stream = Box::new(timeout(HEAD_TIMEOUT, handshake).await??);
 
             let (_, session) = stream.get_ref();

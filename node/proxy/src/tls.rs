@@ -6,13 +6,18 @@ use std::{fmt, io, sync::Arc};
 use protocol::swarm::HttpHost;
 use ring::digest::{SHA256, digest};
 use rustls::{
-    ServerConfig,
-    crypto::ring::{Ticketer, sign::any_supported_type},
+    NamedGroup, ServerConfig,
+    crypto::{
+        CryptoProvider,
+        ring::{Ticketer, sign::any_supported_type},
+    },
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
-    server::{ClientHello, ParsedCertificate, ResolvesServerCert},
+    server::{Acceptor, ClientHello, ParsedCertificate, ResolvesServerCert},
     sign::CertifiedKey,
 };
 use time::OffsetDateTime;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 
 /// The protocol with which an authority asks for TLS-ALPN-01 (RFC 8737).
 pub(crate) const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
@@ -158,9 +163,9 @@ impl<F: Fn(&str) -> Option<Arc<HostKeys>> + Send + Sync> ResolvesServerCert for 
 /// The TLS settings of all listeners.
 #[derive(Clone)]
 pub(crate) struct TlsSettings {
-    pub(crate) for_clients: Arc<ServerConfig>,
+    pub(crate) for_clients: Arc<TlsAcceptor>,
     /// Balancers often name no host in their handshakes, and then check no certificate.
-    pub(crate) for_trusted_proxies: Arc<ServerConfig>,
+    pub(crate) for_trusted_proxies: Arc<TlsAcceptor>,
 }
 
 impl TlsSettings {
@@ -172,8 +177,8 @@ impl TlsSettings {
             rcgen::CertificateParams::new([NO_HOST.to_owned()]).map_err(io::Error::other)?;
 
         Ok(Self {
-            for_clients: server_config(KeyResolver { keys_of_host, fallback: None })?,
-            for_trusted_proxies: server_config(KeyResolver {
+            for_clients: TlsAcceptor::new(KeyResolver { keys_of_host, fallback: None })?,
+            for_trusted_proxies: TlsAcceptor::new(KeyResolver {
                 keys_of_host,
                 fallback: sign_by_itself(&fields),
             })?,
@@ -181,12 +186,48 @@ impl TlsSettings {
     }
 }
 
-fn server_config(resolver: impl ResolvesServerCert + 'static) -> io::Result<Arc<ServerConfig>> {
-    let mut config = ServerConfig::builder_with_provider(node_os::crypto::provider().into())
+/// Completes handshakes, and uses the slow key exchange P-384 only with a client that supports no other.
+pub(crate) struct TlsAcceptor {
+    without_p384: Arc<ServerConfig>,
+    with_p384: Arc<ServerConfig>,
+}
+
+impl TlsAcceptor {
+    fn new(resolver: impl ResolvesServerCert + 'static) -> io::Result<Arc<Self>> {
+        let resolver: Arc<dyn ResolvesServerCert> = Arc::new(resolver);
+
+        Ok(Arc::new(Self {
+            without_p384: server_config(node_os::crypto::server_provider(), resolver.clone())?,
+            with_p384: server_config(node_os::crypto::provider(), resolver)?,
+        }))
+    }
+
+    pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+    ) -> io::Result<TlsStream<S>> {
+        let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let config = self.config_for(start.client_hello().named_groups().unwrap_or_default());
+        start.into_stream(config).await
+    }
+
+    fn config_for(&self, offered: &[NamedGroup]) -> Arc<ServerConfig> {
+        let fast_groups = &self.without_p384.crypto_provider().kx_groups;
+        let offers_fast_group = fast_groups.iter().any(|group| offered.contains(&group.name()));
+
+        if offers_fast_group { self.without_p384.clone() } else { self.with_p384.clone() }
+    }
+}
+
+fn server_config(
+    provider: CryptoProvider,
+    resolver: Arc<dyn ResolvesServerCert>,
+) -> io::Result<Arc<ServerConfig>> {
+    let mut config = ServerConfig::builder_with_provider(provider.into())
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(resolver));
+        .with_cert_resolver(resolver);
 
     config.alpn_protocols =
         [&b"h2"[..], b"http/1.1", b"http/1.0", ACME_PROTOCOL].map(Vec::from).into();
@@ -196,12 +237,55 @@ fn server_config(resolver: impl ResolvesServerCert + 'static) -> io::Result<Arc<
 
 #[cfg(test)]
 mod tests {
+    use rustls::{ClientConfig, HandshakeKind, RootCertStore, crypto::ring::kx_group::SECP384R1};
+    use tokio_rustls::TlsConnector;
+
     use super::*;
 
     const HOST: &str = "*.a.test";
 
     fn table_entry(certificate: &rcgen::Certificate, key: &rcgen::KeyPair) -> HttpHost {
         HttpHost { pem: certificate.pem() + &key.serialize_pem(), ..Default::default() }
+    }
+
+    /// Connects a client that has these algorithms, and returns the key exchange and the kind of the handshake.
+    async fn handshake_with(provider: CryptoProvider) -> (NamedGroup, HandshakeKind) {
+        let own = rcgen::generate_simple_self_signed([HOST.to_owned()]).unwrap();
+        let keys = HostKeys::new(HOST, table_entry(&own.cert, &own.signing_key), None);
+        let keys_of_host = move |_: &str| Some(keys.clone());
+        let acceptor = TlsAcceptor::new(KeyResolver { keys_of_host, fallback: None }).unwrap();
+
+        let mut roots = RootCertStore::empty();
+        roots.add(own.cert.der().clone()).unwrap();
+        let config = ClientConfig::builder_with_provider(provider.into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let connector = TlsConnector::from(Arc::new(config));
+
+        let (near, far) = tokio::io::duplex(64 << 10);
+        let connecting = connector.connect(ServerName::try_from("b.a.test").unwrap(), near);
+        let (client, _server) = tokio::try_join!(connecting, acceptor.accept(far)).unwrap();
+
+        let (_, session) = client.get_ref();
+        (session.negotiated_key_exchange_group().unwrap().name(), session.handshake_kind().unwrap())
+    }
+
+    #[tokio::test]
+    async fn client_that_begins_with_x25519_needs_no_second_round_trip() {
+        let handshake = Box::pin(handshake_with(node_os::crypto::provider())).await;
+
+        assert_eq!(handshake, (NamedGroup::X25519, HandshakeKind::Full));
+    }
+
+    #[tokio::test]
+    async fn client_that_supports_only_p384_is_served() {
+        let provider = CryptoProvider { kx_groups: vec![SECP384R1], ..node_os::crypto::provider() };
+
+        let handshake = Box::pin(handshake_with(provider)).await;
+
+        assert_eq!(handshake, (NamedGroup::secp384r1, HandshakeKind::Full));
     }
 
     #[test]

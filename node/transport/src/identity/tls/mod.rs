@@ -89,7 +89,7 @@ impl Credentials {
 
     /// Returns the configuration of the control socket: no client certificate.
     pub fn control_config(self: &Arc<Self>) -> Result<Arc<ServerConfig>, rustls::Error> {
-        let config = server(&self.provider)?.with_no_client_auth();
+        let config = server()?.with_no_client_auth();
         Ok(finished(config.with_cert_resolver(self.clone())))
     }
 
@@ -106,7 +106,7 @@ impl Credentials {
         view: Option<CommittedView>,
     ) -> Result<Arc<ServerConfig>, rustls::Error> {
         let clients = Arc::new(ClientVerifier::new(&self.provider, self.roots.clone(), view));
-        let config = server(&self.provider)?.with_client_cert_verifier(clients);
+        let config = server()?.with_client_cert_verifier(clients);
         Ok(finished(config.with_cert_resolver(self.clone())))
     }
 
@@ -182,10 +182,8 @@ pub(super) fn external_config(
     }))
 }
 
-fn server(
-    provider: &Arc<CryptoProvider>,
-) -> Result<ConfigBuilder<ServerConfig, WantsVerifier>, rustls::Error> {
-    ServerConfig::builder_with_provider(provider.clone())
+fn server() -> Result<ConfigBuilder<ServerConfig, WantsVerifier>, rustls::Error> {
+    ServerConfig::builder_with_provider(node_os::crypto::server_provider().into())
         .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
 }
 
