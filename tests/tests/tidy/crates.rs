@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fs,
     sync::OnceLock,
 };
 
@@ -184,10 +185,10 @@ fn packages(metadata: &Metadata) -> Vec<&Package> {
 #[test]
 fn known_advisories_are_named_with_a_reason() {
     let metadata = metadata();
-    let text = std::fs::read_to_string(root().join("deny.toml")).expect("deny.toml is readable");
+    let text = fs::read_to_string(root().join("deny.toml")).expect("deny.toml is readable");
     let deny: Deny = toml::from_str(&text).expect("deny.toml has the expected form");
     let ignored = deny.advisories.ignore;
-    let table = std::fs::read_to_string(root().join("tests/data/advisories.tsv"))
+    let table = fs::read_to_string(root().join("tests/data/advisories.tsv"))
         .expect("the table of advisories is readable");
     let mut complaints = Vec::new();
     let mut used = BTreeSet::new();
@@ -247,6 +248,19 @@ fn packages_are_named_after_their_binaries() {
         let targets = &package.expect("a package of that name").targets;
         let binaries: Vec<_> = targets.iter().filter(|target| target.is_bin()).collect();
         assert!(matches!(binaries[..], [binary] if binary.name == name), "{name}: {binaries:?}");
+    }
+}
+
+/// `cargo install --git` ignores `.cargo/config.toml`, so its command must repeat the settings of the allocator.
+#[test]
+fn install_commands_configure_the_allocator() {
+    let read = |path: &str| fs::read_to_string(root().join(path)).expect(path);
+    let config = read(".cargo/config.toml");
+    let defines = config.lines().find_map(|line| line.strip_prefix("MIMALLOC_DEFINES = "));
+    let assignment = format!("MIMALLOC_DEFINES={}", defines.expect("settings of the allocator"));
+
+    for page in ["docs/start/install.md", "docs/start/tutorial.md"] {
+        assert!(read(page).contains(&assignment), "{page} lacks {assignment}");
     }
 }
 
