@@ -105,3 +105,14 @@ fn addresses(attachment: &NetworkAttachment) -> impl Iterator<Item = AllocatedRe
     addresses
         .map(move |address| AllocatedResource::Address(network.unwrap_or_default().into(), address))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Release 0.6 has accepted and stored this spelling.
+    #[test]
+    fn stored_subnet_may_have_a_leading_zero() {
+        assert_eq!(parse_address("10.01.0.0/16"), Some(0x0a01_0000));
+    }
+}
