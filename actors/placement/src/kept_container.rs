@@ -106,7 +106,7 @@ fn names_its_task(container: &ContainerSpec) -> bool {
     texts.iter().any(|text| text.contains(".Task.ID") || text.contains(".Task.Name"))
 }
 
-/// Whether something other than `restart` or `start` has forced the new task, such as `up --force-recreate`.
+/// Whether something other than a restart has forced the new task, such as `up --force-recreate`.
 fn is_forced_to_change(view: &View, service: &Service, earlier: &Task, task: &Task) -> bool {
     let counters = [earlier.spec.force_update, task.spec.force_update];
     if counters[0] == counters[1] {

@@ -11,7 +11,7 @@ use protocol::{
 use rollout::{
     compare,
     health::{ReplicaCondition, has_ended, has_failed_update, is_active, replica_conditions},
-    plan::{ClusterFacts, describe_cause, force_new_tasks, is_forced},
+    plan::{ClusterFacts, describe_cause, force_new_tasks, is_forced, is_restart},
 };
 
 use super::mounted_files::has_older_task;
@@ -101,7 +101,8 @@ struct CauseSearch<'s> {
 }
 
 impl CauseSearch<'_> {
-    /// Returns why a deployed service needs new tasks. The causes that replace all tasks come first.
+    /// Returns why a deployed service needs new tasks. The causes that need new containers come first, and then those
+    /// that restart all tasks.
     fn cause(&self, spec: &ServiceSpec, facts: &ServiceFacts) -> Option<ReplaceCause> {
         let network_owner = spec.container().and_then(|own| own.instructions().network_owner());
         let followed = &spec.facts().restarting_dependencies;
@@ -112,8 +113,8 @@ impl CauseSearch<'_> {
             Some(facts.requested()).filter(|cause| *cause == ReplaceCause::Forced)
         } else if !facts.renewed_volumes.is_empty() {
             Some(ReplaceCause::RenewedVolumes)
-        } else if facts.requested() == ReplaceCause::Forced {
-            Some(ReplaceCause::Forced)
+        } else if is_forced(facts.requested()) && !is_restart(facts.requested()) {
+            Some(facts.requested())
         } else if self.with_edited_files.contains(spec.name()) {
             Some(ReplaceCause::EditedFile)
         } else if is_forced(facts.requested()) {

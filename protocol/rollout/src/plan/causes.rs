@@ -31,6 +31,31 @@ pub fn is_forced(cause: ReplaceCause) -> bool {
     !matches!(cause, NoReplacement | ChangedSpec | EndedReplicas | ResumedUpdate)
 }
 
+/// Whether the new tasks start the containers of the old ones again, as after `restart`. Compose keeps a container, and
+/// with it the files outside its volumes, unless its settings change or the user asks for a new one.
+///
+/// A task still gets a new container if its spec has changed too, or if the old container cannot serve it.
+pub fn is_restart(cause: ReplaceCause) -> bool {
+    match cause {
+        ReplaceCause::Ended
+        | ReplaceCause::FailedUpdate
+        | ReplaceCause::EditedFile
+        | ReplaceCause::ReplacedFolder
+        | ReplaceCause::ChangedLink
+        | ReplaceCause::RestartedDependency
+        | ReplaceCause::ReplacedNetworkOwner => true,
+        ReplaceCause::NoReplacement
+        | ReplaceCause::ChangedSpec
+        | ReplaceCause::Forced
+        | ReplaceCause::RenewedVolumes
+        | ReplaceCause::EndedReplicas
+        | ReplaceCause::ResumedUpdate
+        | ReplaceCause::ChangedFolder
+        | ReplaceCause::StoppedForHooks
+        | ReplaceCause::DueHook => false,
+    }
+}
+
 /// Makes a spec differ from the `deployed` one, so that all tasks are outdated.
 pub fn force_new_tasks(spec: &mut ServiceSpec, deployed: &ServiceSpec) {
     let counter = deployed.task.as_ref().map_or(0, |task| task.force_update);

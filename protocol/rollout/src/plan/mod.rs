@@ -19,7 +19,7 @@ pub mod writers;
 use protocol::{finding::Finding, swarm::DataFacts, wire::ServiceSpec};
 
 pub use self::{
-    causes::{describe_cause, force_new_tasks, is_forced},
+    causes::{describe_cause, force_new_tasks, is_forced, is_restart},
     snapshot::{ClusterFacts, pruning_command, wanted_specs},
     steps::{Pruning, planned_steps},
     writers::{keep_one_writer, keep_one_writer_on_file_server},

@@ -1,5 +1,5 @@
-//! Records which values of a service's counter of forced updates come from `restart` or `start`. Unlike other forced
-//! updates, these keep the containers of a project.
+//! Records which values of a service's counter of forced updates come from `restart`, `start`, or a deployment
+//! that restarts the service. Unlike other forced updates, these keep the containers of a project.
 
 use actors_state::store::Transaction;
 use protocol::{objects::Service, swarm::RestartCounters};

@@ -12,7 +12,10 @@ use protocol::{
     wire::{self, ServiceSpec},
 };
 use rand::Rng;
-use rollout::planner::{Operation, Planner, is_change};
+use rollout::{
+    plan::is_restart,
+    planner::{Operation, Planner, is_change},
+};
 
 use super::{observe, reserved_ids, revisions};
 use crate::control::{
@@ -114,8 +117,8 @@ impl ServiceWrite {
     }
 }
 
-/// Corrects what an ordinary update gets wrong if the rollout has stopped the service, or only starts its ended tasks
-/// again. `before` is the service as it was before the update.
+/// Corrects what an ordinary update gets wrong if the rollout has stopped the service, or only restarts it.
+/// `before` is the service as it was before the update.
 fn correct_after_update(
     tx: &mut Transaction,
     step: &RolloutStep,
@@ -128,9 +131,8 @@ fn correct_after_update(
         undo_stop_in_previous_spec(tx, &step.service_id)?;
     }
 
-    // As under Compose, a deployment starts the containers that have ended, and does not replace them. Recording the
-    // update as a restart lets the new tasks reuse those containers.
-    if cause == ReplaceCause::Ended {
+    // Recording the update as a restart lets the new tasks take over the containers of the old ones.
+    if is_restart(cause) {
         let after = service::get(tx, &step.service_id)?.clone();
         restart_counters::record(tx, before, &after)?;
     }
