@@ -66,14 +66,20 @@ impl MountedPaths {
         copies: &'c mut BTreeMap<String, LocalVolume>,
     ) -> Option<&'c mut LocalVolume> {
         copies.values_mut().find(|copy| {
-            let is_written = copy.project_path.as_ref().is_some_and(|path| path.is_written);
-            is_written && self.is_within(mount, Path::new(&copy.path))
+            let Some(mounted) = copy.project_path.as_ref().filter(|path| path.is_written) else {
+                return false;
+            };
+
+            // The path of a copy has no links, but the engine lists a source as the container has named it.
+            self.is_within(mount, Path::new(&copy.path))
+                || self.is_within(mount, Path::new(&mounted.path))
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use protocol::swarm::ProjectPath;
     use serde_json::json;
 
     use super::*;
@@ -90,5 +96,21 @@ mod tests {
         assert!(shows_folder(json!({ "Source": "/shop/pg" })));
         assert!(!shows_folder(json!({ "Name": "remote", "Source": "/docker/remote/_data" })));
         assert!(!shows_folder(json!({ "Source": "/shop" })));
+    }
+
+    #[test]
+    fn folder_behind_a_link_is_found_by_both_paths() {
+        let link = ProjectPath { path: "/shop/pg".into(), is_written: true, ..Default::default() };
+        let copy = LocalVolume {
+            path: "/disk/pg".into(),
+            project_path: Some(link.into()),
+            ..Default::default()
+        };
+        let mut copies = BTreeMap::from([("pg".to_owned(), copy)]);
+        let paths = MountedPaths::default();
+
+        assert!(paths.find(&json!({ "Source": "/shop/pg" }), &mut copies).is_some());
+        assert!(paths.find(&json!({ "Source": "/disk/pg" }), &mut copies).is_some());
+        assert!(paths.find(&json!({ "Source": "/shop/web" }), &mut copies).is_none());
     }
 }
