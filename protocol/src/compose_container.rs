@@ -13,9 +13,12 @@ pub const NUMBER_LABEL: &str = "com.docker.compose.container-number";
 /// Compose takes only the containers with this label for its own, so ours never have it.
 pub const CONFIG_HASH_LABEL: &str = "com.docker.compose.config-hash";
 
-const PROJECT_LABEL: &str = "com.docker.compose.project";
-const SERVICE_KEY_LABEL: &str = "com.docker.compose.service";
-const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
+/// The label with the name of the project.
+pub const PROJECT_LABEL: &str = "com.docker.compose.project";
+/// The label with the key of the service under `services`.
+pub const SERVICE_KEY_LABEL: &str = "com.docker.compose.service";
+/// The label that is `True` for the container of a run, and `False` for that of a replica.
+pub const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
 
 const OWN_PREFIX: &str = "swarmctl.";
 pub const CONTAINER_NAME_LABEL: &str = "swarmctl.container-name";
@@ -40,6 +43,11 @@ impl ContainerSpec {
     /// Whether the container has Compose's labels. Those of a project that release 0.3 has deployed lack them.
     pub fn is_labelled_as_compose(&self) -> bool {
         self.labels.contains_key(ONE_OFF_LABEL)
+    }
+
+    /// Returns the key of the service under `services`, as Compose's label has it.
+    pub fn compose_service_key(&self) -> Option<&str> {
+        self.labels.get(SERVICE_KEY_LABEL).map(String::as_str)
     }
 
     /// Returns how the names of a service's containers begin under Compose, such as `shop-web`. A run has no such name.

@@ -19,6 +19,8 @@ pub struct StoredProject {
     pub data: ProjectData,
     /// The names of its deployed services.
     pub deployed: BTreeSet<String>,
+    /// The names of the services of the files that are not deployed, by their keys under `services`.
+    pub undeployed: BTreeMap<String, String>,
     /// Those of the listed volumes that are bound, or were released.
     pub known_volumes: BTreeSet<String>,
     /// When the cluster was founded, unless its managers were ever restored or repaired. What such a store has forgotten
@@ -41,10 +43,13 @@ impl StoredProject {
                 .any(|spec| !self.knows_service(spec.name()) || self.has_left_copies(spec.name()))
     }
 
-    /// Whether a removed global service has anonymous volumes. Only the nodes know where, and they may have to be renewed.
+    /// Whether a removed service has anonymous volumes. Docker Compose may have run it on others since. For a global service,
+    /// only the nodes know where they are, and they may have to be renewed.
     fn has_left_copies(&self, service: &str) -> bool {
-        !self.deployed.contains(service)
-            && self.data.per_node_uses.iter().any(|one| one.service == service)
+        let anonymous = self.data.uses.iter().filter(|one| one.is_anonymous(&self.name));
+        let mut uses = anonymous.chain(&self.data.per_node_uses);
+
+        !self.deployed.contains(service) && uses.any(|one| one.service == service)
     }
 
     /// Returns the folders and volumes of this project that exist on the nodes and that the managers do not know, as after a
@@ -86,7 +91,38 @@ impl StoredProject {
         places.extend(lost.into_iter().cloned());
 
         places.truncate(FOUND_MAX);
-        FoundData { places, volumes, ..Default::default() }
+        let compose_volumes = self.compose_volumes(listed, &notes, &node_name);
+        FoundData { places, volumes, compose_volumes, ..Default::default() }
+    }
+
+    /// Returns the anonymous volumes that Docker Compose has for the services that are not deployed. A container does not
+    /// count once a later task has run its service, because the deployment of that task has taken or left its volumes.
+    fn compose_volumes(
+        &self,
+        listed: &[LocalVolume],
+        notes: &[UsedPlace],
+        node_name: &impl Fn(&str) -> String,
+    ) -> Vec<UsedPlace> {
+        let mut volumes = Vec::new();
+
+        for answer in listed {
+            for place in answer.used_places.iter().filter(|place| place.is_of_compose) {
+                let Some(service) = self.undeployed.get(&place.service) else { continue };
+                let is_later = |note: &UsedPlace| {
+                    note.service == *service && note.generation > place.generation
+                };
+
+                if volumes.len() < FOUND_MAX && !notes.iter().any(is_later) {
+                    volumes.push(UsedPlace {
+                        service: service.clone(),
+                        node_id: answer.node_id.clone(),
+                        node_name: node_name(&answer.node_id),
+                        ..place.clone()
+                    });
+                }
+            }
+        }
+        volumes
     }
 
     fn is_lost_and_present(&self, note: &UsedPlace) -> bool {
@@ -170,7 +206,7 @@ pub fn collect_notes(
 
     let mut notes = Vec::new();
     for answer in listed {
-        for mut note in answer.used_places.iter().cloned() {
+        for mut note in answer.used_places.iter().filter(|note| !note.is_of_compose).cloned() {
             note.node_id.clone_from(&answer.node_id);
             note.node_name = node_name(&answer.node_id);
             note.is_missing |= !note.is_path() && !existing.contains(note.location.as_str());
@@ -288,5 +324,24 @@ mod tests {
 
         assert!(shop().may_lack_data_of(&request));
         assert!(!deployed.may_lack_data_of(&request));
+    }
+
+    #[test]
+    fn container_of_compose_counts_until_a_later_task_has_run_its_service() {
+        let of_compose = UsedPlace {
+            service: "db".into(),
+            is_of_compose: true,
+            ..place(Kind::Volume, &"a".repeat(64), 5)
+        };
+        let container = LocalVolume { used_places: vec![of_compose], ..Default::default() };
+        let undeployed = [("db".to_owned(), "shop_db".to_owned())].into();
+        let stored = StoredProject { undeployed, ..shop() };
+
+        for (generation, count) in [(1, 1), (9, 0)] {
+            let listed = [container.clone(), note(Kind::Volume, VOLUME, generation)];
+            let found = stored.unrecorded_data(&listed, str::to_owned);
+
+            assert_eq!(found.compose_volumes.len(), count, "{generation}");
+        }
     }
 }

@@ -33,6 +33,7 @@ use super::{
 use crate::{
     kind::{ENGINE, ExecutorKind},
     mounted_paths::MountedPaths,
+    mounts::compose_volumes,
     mounts::folder_places::{FolderFacts, FolderPlaces},
     mounts::source_disks::{Presence, SourceDisks, mount_points},
     mounts::superseded_folders::find_mark,
@@ -180,6 +181,20 @@ impl EngineVolumes {
 
         let examined = spawn_blocking(move || used_places::examine(&state_folder, &project)).await;
         examined.map_err(|panic| StorageError(panic.to_string()))
+    }
+
+    /// Returns the anonymous volumes that the containers of Docker Compose have in a project, whether or not they run.
+    pub async fn compose_volumes(&self, project: &str) -> Result<Vec<UsedPlace>, StorageError> {
+        if !self.is_available().await? {
+            return Ok(Vec::new());
+        }
+
+        let options = ListContainersOptions { all: true, ..ListContainersOptions::default() };
+        let list = |docker| answers::list_containers(docker, options);
+        let containers = read(&self.node.engine, list).await?;
+
+        let of_container = |container| compose_volumes::of_container(container, project);
+        Ok(containers.iter().flat_map(of_container).collect())
     }
 
     /// Returns a folder for temporary copies, on the disk of the state directory.

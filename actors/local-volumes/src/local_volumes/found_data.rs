@@ -1,6 +1,6 @@
 //! Asks the nodes for data of a project that the store lacks, before a deployment calls a place new.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use actors_placement::bindings::{lost_switches::is_report_due, of_volume, record};
 use actors_state::store::View;
@@ -111,8 +111,26 @@ fn stored_project(view: &View, request: &PrepareRequest) -> StoredProject {
         name: request.project.clone(),
         data: view.project_data(&request.project).unwrap_or_default(),
         deployed: deployed.map(str::to_owned).collect(),
+        undeployed: undeployed_services(view, request),
         ..Default::default()
     }
+}
+
+/// Returns the names of the services of the files that are not deployed, by their keys.
+fn undeployed_services(view: &View, request: &PrepareRequest) -> BTreeMap<String, String> {
+    let services = request.services.iter().chain(&request.unselected_services);
+    let mut names = BTreeMap::new();
+
+    for spec in services.filter_map(|service| service.spec.as_ref()) {
+        if let Some(container) = spec.container()
+            && let Some(key) = container.compose_service_key()
+            && spec.hook_owner().is_none()
+            && view.service_named(spec.name()).is_none()
+        {
+            names.insert(key.to_owned(), spec.name().to_owned());
+        }
+    }
+    names
 }
 
 /// Whether the store knows a volume, so that it is unused on purpose if no record of a project names it.

@@ -6,12 +6,12 @@ use compose::Stack;
 use protocol::{
     cluster_image,
     finding::{Finding, FindingCode},
-    swarm::{GetStackResponse, ImagePaths, ProjectData, ProjectFacts},
+    swarm::{GetStackResponse, ImagePaths, PrepareRequest, ProjectData, ProjectFacts, UsedPlace},
     wire::{Service, ServiceSpec},
 };
 use rollout::{
     compare::named_image,
-    plan::data::anonymous::{KnownVolumes, WrittenService, assign},
+    plan::data::anonymous::{KnownVolumes, WrittenService, assign, compose::take_over},
     planner::Running,
 };
 use swarm_client::{
@@ -77,6 +77,27 @@ impl<'p> AnonymousPaths<'p> {
             record: stored.data.as_deref().cloned().unwrap_or_default(),
             running: running.iter().map(|one| (name(one).to_owned(), one.clone())).collect(),
             options,
+        }
+    }
+
+    /// Drops the volumes of Docker Compose that `up -V` replaces from the answers in a `request`, and returns the others.
+    pub(super) fn keep_wanted_compose_volumes(
+        &self,
+        request: Option<&mut PrepareRequest>,
+    ) -> Vec<UsedPlace> {
+        let answers = request.and_then(|request| request.answers.as_mut());
+        let Some(found) = answers.and_then(|answers| answers.found.as_mut()) else {
+            return Vec::new();
+        };
+
+        found.compose_volumes.retain(|volume| !self.options.renewed.contains(&volume.service));
+        found.compose_volumes.clone()
+    }
+
+    /// Lets the services take over these `volumes` of Docker Compose where that is safe. A preview owns only new volumes.
+    pub(super) fn take_over_from_compose(&mut self, volumes: &[UsedPlace], facts: &ProjectFacts) {
+        if !facts.data.as_ref().is_some_and(|data| data.is_disposable) {
+            take_over(&mut self.record, &self.written, volumes);
         }
     }
 

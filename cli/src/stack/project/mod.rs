@@ -98,7 +98,8 @@ pub(super) fn check_reading(stack: &Stack, running: &[Service]) -> Result<(), Er
 ///
 /// An anonymous path is a path in a container that gets a volume without a name, as with `VOLUME /data` in a Dockerfile.
 /// The mounts depend on those paths, but are planned before the images are built. So the first pass assumes the paths of
-/// the last deployment, and a second pass follows if the real images need other volumes.
+/// the last deployment, and a second pass follows if the real images need other volumes, or if the nodes have reported
+/// volumes of Docker Compose.
 pub(super) async fn prepare(
     client: &mut Client,
     stack: &mut Stack,
@@ -114,7 +115,7 @@ pub(super) async fn prepare(
     // A second pass starts again from this state.
     let stack_as_written = Box::new(stack.clone());
     let earlier_findings_count = findings.len();
-    let anonymous = Box::new(AnonymousPaths::new(stack, running, stored, options));
+    let mut anonymous = Box::new(AnonymousPaths::new(stack, running, stored, options));
 
     let no_images_yet = BTreeMap::new();
     let assumed_volumes = anonymous.assign(&no_images_yet);
@@ -122,8 +123,11 @@ pub(super) async fn prepare(
     let mut prepared =
         Box::pin(prepare_project(client, stack, running, stored, options, findings)).await?;
 
-    let images =
-        Box::pin(anonymous.images(client, stack, &prepared.facts, &assumed_volumes)).await?;
+    let of_compose = anonymous.keep_wanted_compose_volumes(prepared.request.as_deref_mut());
+    anonymous.take_over_from_compose(&of_compose, &prepared.facts);
+
+    let known_volumes = anonymous.assign(&no_images_yet);
+    let images = Box::pin(anonymous.images(client, stack, &prepared.facts, &known_volumes)).await?;
     let needed_volumes = anonymous.assign(&images);
     anonymous.check(&needed_volumes, stack)?;
     if needed_volumes != assumed_volumes {
@@ -132,6 +136,7 @@ pub(super) async fn prepare(
         needed_volumes.apply(stack, findings);
         prepared =
             Box::pin(prepare_project(client, stack, running, stored, options, findings)).await?;
+        anonymous.keep_wanted_compose_volumes(prepared.request.as_deref_mut());
     }
 
     // The leader judges by these too whether an image takes volumes away.

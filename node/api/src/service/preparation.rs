@@ -113,6 +113,13 @@ async fn ask_nodes(
     let finding_copies = Box::pin(calls.find_copies(&specs));
     (answers.found, answers.volume_copies) = join(finding_data, finding_copies).await;
 
+    // The name would let a deployer mount a volume that no admin has given to the project.
+    if is_deployer && let Some(found) = &mut answers.found {
+        for volume in &mut found.compose_volumes {
+            "(name hidden)".clone_into(&mut volume.location);
+        }
+    }
+
     for (volume, place) in calls.find_unused_folder_volumes(&request.project).await {
         let content = match place {
             None => Content::Unknown,

@@ -8,7 +8,8 @@ use protocol::{local_volume::DOCKER, swarm::LocalVolume};
 use super::{NodeVolumes, identity};
 
 impl NodeVolumes {
-    /// Returns the volumes that are named after a project or that it has used, and then each note about its places.
+    /// Returns the volumes that are named after a project or that it has used, and then each note about its places,
+    /// and each anonymous volume that it has under Docker Compose.
     pub(super) async fn list_project_data(
         &self,
         project: &str,
@@ -24,7 +25,8 @@ impl NodeVolumes {
         listed.retain(|volume| volume.name.starts_with(&prefix) || noted.contains(&*volume.name));
         identity::add_identities(&mut listed).await?;
 
-        for place in places {
+        let of_compose = containers.compose_volumes(project).await?;
+        for place in places.into_iter().chain(of_compose) {
             listed.push(LocalVolume { used_places: vec![place], ..Default::default() });
         }
         Ok(listed)

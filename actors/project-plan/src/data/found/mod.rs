@@ -1,6 +1,7 @@
 //! Judges a deployment by the data that the nodes have and the record lacks (see [`crate::found_data`]). A path takes that
 //! data if there is one candidate from the same origin. Otherwise the deployment stops, and names the candidates.
 
+mod compose;
 mod lost_switches;
 #[cfg(test)]
 mod tests;
@@ -150,6 +151,7 @@ impl<'f> FoundUses<'f> {
                 plan.record.left_uses.extend(missed.iter().map(|place| place.to_use()));
             }
             plan.findings.extend(self.data_of_other_origin(service.name, &still_mounted));
+            self.report_compose_volumes(plan, service.name, found);
             if let Some(volumes) = self.unbound.get(service.name) {
                 volumes.report(plan, self.may_leave_data(service.name));
             }

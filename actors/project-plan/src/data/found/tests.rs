@@ -233,3 +233,31 @@ fn change_that_has_not_asked_the_nodes_does_not_end_the_wait_for_a_lost_switch()
 
     assert!(plan.record.has_lost(&newer_place()));
 }
+
+fn facts_with_volume_of_compose(name: &str) -> DataFacts {
+    let copy = FoundVolume { name: name.into(), ..Default::default() };
+    let compose_volumes = vec![place_in(&copy, Kind::Volume, &database(), "/data")];
+    facts_with(FoundData { compose_volumes, ..Default::default() })
+}
+
+#[test]
+fn service_starts_without_its_volume_of_compose_only_if_the_data_is_left() {
+    let mut facts = facts_with_volume_of_compose(&"a".repeat(64));
+    assert!(is_refused(&facts));
+
+    facts.leaving_services.push(SERVICE.into());
+
+    assert!(!is_refused(&facts));
+}
+
+#[test]
+fn service_that_mounts_its_volume_of_compose_needs_no_flag() {
+    let name = "a".repeat(64);
+    let facts = facts_with_volume_of_compose(&name);
+    let mut spec = database();
+    spec.container_mut().unwrap().mounts.push(Mount::of_project_volume("shop", &name, "/data"));
+
+    let plan = plan_data(&[&spec], &[], &facts, &Running::new(), &Default::default());
+
+    assert!(plan.findings.is_empty(), "{:?}", plan.findings);
+}

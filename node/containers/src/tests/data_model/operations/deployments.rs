@@ -143,7 +143,7 @@ impl World {
             data: self.store.data.clone(),
             deployed: self.store.services.keys().cloned().collect(),
             known_volumes: self.store.bound_volumes.clone(),
-            intact_since_unix_nanos: None,
+            ..Default::default()
         };
         if !stored.may_lack_data_of(request) {
             return None;

@@ -2,6 +2,7 @@
 //! whether the files or the image declare it. The two kinds have different names, so a path that changes its kind keeps
 //! the name that it has had.
 
+pub mod compose;
 mod sharing;
 #[cfg(test)]
 mod tests;

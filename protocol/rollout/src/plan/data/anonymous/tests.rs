@@ -3,7 +3,7 @@
 use protocol::{
     anonymous_volume::name_in_files,
     compose_project::keep_image_volumes,
-    swarm::DataUse,
+    swarm::{DataUse, UsedPlace},
     wire::{ContainerSpec, GlobalService, ReplicatedService, task_spec::Runtime},
 };
 
@@ -257,4 +257,34 @@ fn deployed_canaries_stay() {
     let running = Running::from([("shop_db".to_owned(), deployed)]);
 
     assert_eq!(losses(with_canaries(Vec::new()), &running), 0);
+}
+
+/// Returns the volume of a new service whose containers under Compose have these volumes at the path.
+fn volume_after_compose(mounts: Vec<Mount>, names: &[String]) -> Option<String> {
+    let of_compose = |name: &String| UsedPlace {
+        service: "shop_db".into(),
+        ..UsedPlace::at(Kind::Volume, PATH, name)
+    };
+    let mut services = vec![written("db", mounts)];
+    let mut record = ProjectData::default();
+    compose::take_over(&mut record, &services, &Vec::from_iter(names.iter().map(of_compose)));
+
+    let images = &BTreeMap::new();
+    let running = &Running::new();
+    assign(&mut services, KnownVolumes { project: "shop", record: &record, running, images });
+    volume(&services[0])
+}
+
+#[test]
+fn new_service_takes_over_both_kinds_of_volumes_from_compose() {
+    let names = ["a".repeat(64)];
+
+    for mounts in [Vec::new(), vec![in_files()]] {
+        assert_eq!(volume_after_compose(mounts, &names).as_ref(), names.first());
+    }
+}
+
+#[test]
+fn volumes_of_several_containers_of_compose_are_not_taken_over() {
+    assert_eq!(volume_after_compose(Vec::new(), &["a".repeat(64), "b".repeat(64)]), None);
 }

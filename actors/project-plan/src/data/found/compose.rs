@@ -1,0 +1,64 @@
+//! Stops a deployment that would start a service without the anonymous volumes that it has under Docker Compose. The client
+//! has mounted those that can be taken over.
+
+use std::path::Path;
+
+use protocol::{
+    finding::FindingCode,
+    swarm::{DataFacts, FoundData, UsedPlace},
+    wire::{Mount, ServiceSpec},
+};
+
+use super::{FoundUses, describe};
+use crate::data::DataPlan;
+
+impl FoundUses<'_> {
+    /// Names the volumes of Compose that a service does not get, and those that it would take from another folder's project.
+    pub(super) fn report_compose_volumes(
+        &self,
+        plan: &mut DataPlan,
+        service: &str,
+        found: &FoundData,
+    ) {
+        let Some(spec) = self.wanted.iter().find(|spec| spec.name() == service) else { return };
+
+        let own = found.compose_volumes.iter().filter(|volume| volume.service == service);
+        let (taken, mut missed): (Vec<_>, Vec<_>) = own.partition(|volume| {
+            mount_at(spec, &volume.target).is_some_and(|mount| volume.is_source_of(mount))
+        });
+        plan.findings.extend(self.data_of_other_origin(service, &taken));
+
+        missed.retain(|volume| gets_other_anonymous_volume(spec, volume, self.facts));
+        if missed.is_empty() {
+            return;
+        }
+
+        let statement = format!(
+            "it would start without the anonymous volumes that it has under Docker Compose: {}",
+            describe(&missed)
+        );
+        let remedy = "to use such a volume, declare it as `external` with its `name:`, and mount \
+                      it at that path; if none is needed, run `docker compose down` first";
+
+        let finding =
+            FindingCode::DataLeftBehind.of_service(service, statement).with_remedy(remedy);
+        plan.findings.push(if self.may_leave_data(service) { finding } else { finding.as_harm() });
+    }
+}
+
+/// Whether the path of a volume gets an anonymous volume that outlasts a task. An unknown image is taken to declare the path.
+fn gets_other_anonymous_volume(spec: &ServiceSpec, volume: &UsedPlace, facts: &DataFacts) -> bool {
+    if let Some(mount) = mount_at(spec, &volume.target) {
+        return spec.has_as_anonymous(&spec.facts().project, mount);
+    }
+
+    let image = facts.images.get(spec.name());
+    let may_be_declared = image.is_none_or(|image| image.declares(&volume.target));
+    let is_kept = spec.task.as_ref().is_some_and(|task| task.instructions().keeps_image_volumes());
+    may_be_declared && is_kept
+}
+
+fn mount_at<'s>(spec: &'s ServiceSpec, path: &str) -> Option<&'s Mount> {
+    let mut mounts = spec.container()?.mounts.iter();
+    mounts.find(|mount| Path::new(&mount.target) == Path::new(path))
+}

@@ -1,0 +1,85 @@
+//! Finds the anonymous volumes of the containers that Docker Compose has created. Only those containers tell whose they are.
+
+use protocol::{
+    compose_container::{CONFIG_HASH_LABEL, ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_KEY_LABEL},
+    image_volume::is_generated_name,
+    swarm::{ProjectOrigin, UsedPlace, data_use::Kind},
+};
+use serde_json::Value;
+
+use crate::{
+    engine::answers::{items, text},
+    plan::TASK_LABEL,
+};
+
+const FOLDER_LABEL: &str = "com.docker.compose.project.working_dir";
+const NANOS_PER_SECOND: i64 = 1_000_000_000;
+
+/// Returns the anonymous volumes of a listed container, if that is one of Compose's replicas in a project.
+pub(crate) fn of_container(container: &Value, project: &str) -> Vec<UsedPlace> {
+    let labels = &container["Labels"];
+    let is_of_compose = labels[CONFIG_HASH_LABEL].is_string() && labels[TASK_LABEL].is_null();
+    let is_replica = text(&labels[ONE_OFF_LABEL]) == "False";
+    if !is_of_compose || !is_replica || text(&labels[PROJECT_LABEL]) != project {
+        return Vec::new();
+    }
+
+    let created_seconds = container["Created"].as_i64().unwrap_or_default();
+    let folder = labels[FOLDER_LABEL].as_str();
+    let origin = folder.map(|folder| ProjectOrigin { folder: folder.into(), ..Default::default() });
+
+    let mut places = Vec::new();
+    for mount in items(&container["Mounts"]) {
+        let volume = text(&mount["Name"]);
+        if is_generated_name(volume) && mount["RW"].as_bool() != Some(false) {
+            places.push(UsedPlace {
+                service: text(&labels[SERVICE_KEY_LABEL]).to_owned(),
+                generation: created_seconds.saturating_mul(NANOS_PER_SECOND),
+                origin: origin.clone(),
+                is_of_compose: true,
+                ..UsedPlace::at(Kind::Volume, text(&mount["Destination"]), volume)
+            });
+        }
+    }
+    places
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn container() -> Value {
+        json!({
+            "Labels": {
+                CONFIG_HASH_LABEL: "1",
+                ONE_OFF_LABEL: "False",
+                PROJECT_LABEL: "shop",
+                SERVICE_KEY_LABEL: "db",
+            },
+            "Mounts": [
+                {"Name": "a".repeat(64), "Destination": "/data", "RW": true},
+                {"Name": "shop_logs", "Destination": "/logs", "RW": true},
+            ],
+        })
+    }
+
+    #[test]
+    fn only_anonymous_volumes_of_the_project_are_found() {
+        let places = of_container(&container(), "shop");
+
+        assert_eq!(Vec::from_iter(places.iter().map(|place| place.target.as_str())), ["/data"]);
+        assert!(of_container(&container(), "blog").is_empty());
+    }
+
+    #[test]
+    fn runs_and_tasks_are_no_replicas_of_compose() {
+        for (label, value) in [(ONE_OFF_LABEL, "True"), (TASK_LABEL, "x7k")] {
+            let mut other = container();
+            other["Labels"][label] = json!(value);
+
+            assert!(of_container(&other, "shop").is_empty(), "{label}");
+        }
+    }
+}
