@@ -9,7 +9,7 @@ use protocol::{
 };
 use rollout::NAMESPACE_LABEL;
 
-use crate::bindings::{VolumeUser, pinned::pinned_service, record};
+use crate::bindings::{VolumeUser, copies, pinned::pinned_service, record};
 
 /// Whether a task of a project has, or has had, a container that a successor could take over.
 pub fn has_container(task: &Task) -> bool {
@@ -63,6 +63,28 @@ pub fn awaits_takeover(view: &View, ended: &Task) -> bool {
         && !is_always_new
         && !is_replaced
         && !has_new_data(view, ended, ended)
+}
+
+/// Whether the container of an ended task still mounts data that the service has since got from another place, as after a
+/// move. Data that was restored in place does not count, because the container shows it.
+pub fn shows_outdated_data(view: &View, ended: &Task) -> bool {
+    let used = VolumeUser::of(view, ended).map(|user| user.volumes).unwrap_or_default();
+    let mut volumes = Vec::from_iter(used.into_iter().map(|volume| volume.name));
+    volumes.extend(ended.spec.binding_mounts().map(|mount| mount.source.clone()));
+
+    let is_superseded = |name: &String| copies::is_superseded(view, name, ended.node_id.as_str());
+    volumes.iter().any(is_superseded) || has_replaced_mount(view, ended)
+}
+
+/// Whether the service now mounts another source at a path of a task, as it does once a folder has moved into a volume.
+fn has_replaced_mount(view: &View, task: &Task) -> bool {
+    let next_spec = view.service(&task.service_id).and_then(|service| service.task_spec());
+    let Some(next) = next_spec.and_then(|spec| spec.container()) else { return false };
+    let Some(own) = task.spec.container() else { return false };
+
+    own.mounts.iter().any(|old| {
+        next.mounts.iter().any(|new| new.target == old.target && new.source != old.source)
+    })
 }
 
 /// Returns the parts of a spec that reach the engine. The counter of forced updates and the constraints do not.
@@ -162,8 +184,9 @@ mod tests {
     use prost_types::Timestamp;
     use protocol::{
         swarm::{
-            ContainerExit, ContainerRestarts, ProjectData, RestartCounters, VolumeRecord,
-            container_exit::Cause, container_restarts::Phase,
+            ContainerExit, ContainerRestarts, CopyExpectation, CopyIdentity, CopyRecord,
+            ProjectData, RestartCounters, VolumeRecord, container_exit::Cause,
+            container_restarts::Phase,
         },
         wire::{
             self, Annotations, ContainerStatus, Mount, ServiceSpec, UpdateConfig, mount::Type,
@@ -230,6 +253,10 @@ mod tests {
         }
 
         fn keeps_container(&self) -> bool {
+            predecessor(&self.view(), &self.new).is_some()
+        }
+
+        fn view(&self) -> View {
             let service = wire::Service {
                 id: "db".into(),
                 spec: Some(self.spec.clone()),
@@ -246,15 +273,41 @@ mod tests {
             tx.create(self.old.clone()).unwrap();
             tx.put_project_data("shop", Some(&project)).unwrap();
             tx.put_state("data", &volume).unwrap();
-            let view = tx.seal(OLD_TASK_INDEX, Timestamp::default()).view;
-
-            predecessor(&view, &self.new).is_some()
+            tx.seal(OLD_TASK_INDEX, Timestamp::default()).view
         }
     }
 
     #[test]
     fn unchanged_task_keeps_the_container() {
         assert!(Succession::new().keeps_container());
+    }
+
+    #[test]
+    fn container_on_a_superseded_copy_shows_outdated_data() {
+        let succession = Succession::new();
+        let identity = CopyIdentity { is_superseded: true, ..Default::default() };
+        let expected = Some(CopyExpectation::chosen(identity));
+        let copy = CopyRecord { expected, ..Default::default() };
+
+        let mut tx = Transaction::begin(&succession.view());
+        tx.put_state(&crate::bindings::key("data", "n1"), &copy).unwrap();
+
+        assert!(shows_outdated_data(&tx, &succession.old));
+    }
+
+    #[test]
+    fn container_whose_mount_was_replaced_shows_outdated_data() {
+        let mut succession = Succession::new();
+        succession.spec.container_mut().unwrap().mounts[0].source = "moved".into();
+
+        assert!(shows_outdated_data(&succession.view(), &succession.old));
+    }
+
+    #[test]
+    fn container_shows_data_that_was_restored_in_place() {
+        let succession = Succession { filled_at_index: OLD_TASK_INDEX + 1, ..Succession::new() };
+
+        assert!(!shows_outdated_data(&succession.view(), &succession.old));
     }
 
     #[test]

@@ -31,6 +31,12 @@ pub enum Error {
          the files then"
     )]
     NotKept(String),
+    /// A file cannot be copied out of the container of an ended task, because its data has moved or was replaced.
+    #[error(
+        "task {0} has ended, and its container has an outdated copy of the data: start the \
+         service and copy the files then, or read them with `swarmctl run`"
+    )]
+    OutdatedData(String),
     /// The node of the task is down, or was removed.
     #[error("node {0} is down: select a task on another node")]
     NodeDown(String),

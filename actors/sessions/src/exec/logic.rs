@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use actors_placement::{kept_container::awaits_takeover, scheduler::is_engine};
+use actors_placement::{
+    kept_container::{awaits_takeover, shows_outdated_data},
+    scheduler::is_engine,
+};
 use actors_state::store::View;
 use prost::Message;
 use protocol::{
@@ -48,6 +51,10 @@ fn check_task(view: &View, task: &Task, start: &ExecStart) -> Result<(), Error> 
     let state = task.status.state;
     if state > TaskState::RUNNING && keeps_files(view, task) {
         match start.operation {
+            // A link can lead from any path into a mount, so the path does not matter.
+            Some(Operation::ReadPath(_)) if shows_outdated_data(view, task) => {
+                return Err(Error::OutdatedData(start.task_id.clone()));
+            }
             Some(Operation::ExaminePath(_) | Operation::ReadPath(_)) => return Ok(()),
             Some(Operation::WritePath(_)) if awaits_takeover(view, task) => return Ok(()),
             Some(Operation::WritePath(_)) => return Err(Error::NotKept(start.task_id.clone())),

@@ -40,6 +40,7 @@ impl NodeCallError {
             | Error::UnknownTask(_)
             | Error::NotRunning(..)
             | Error::NotKept(_)
+            | Error::OutdatedData(_)
             | Error::UnknownSession
             | Error::Stopped => return Self::Broker(error),
         };

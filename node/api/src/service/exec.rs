@@ -57,6 +57,7 @@ pub(super) fn status(error: Error) -> Status {
         Error::SwitchedOff
         | Error::NotRunning(..)
         | Error::NotKept(_)
+        | Error::OutdatedData(_)
         | Error::NodeDown(_)
         | Error::EngineNode(_) => Status::failed_precondition(text),
         Error::NoAnswer(_) => Status::deadline_exceeded(text),
