@@ -4,7 +4,7 @@
 //! ticket that it has issued before. Without a ticket, as under Docker, this process writes the services of a plain
 //! stack itself. Secrets and configs are together called payloads.
 
-use std::{mem, time::Duration};
+use std::{collections::BTreeMap, mem, time::Duration};
 
 use compose::{
     Place, Stack,
@@ -14,8 +14,8 @@ use protocol::{
     container_option::HookPhase,
     finding::FindingCode,
     swarm::{
-        CompareFolderRequest, DeployStackRequest, DeploymentPlan, PrepareRequest, RolloutOptions,
-        rollout_options::Wait,
+        CompareFolderRequest, DeployStackRequest, DeploymentPlan, MountPlace, PrepareRequest,
+        RolloutOptions, rollout_options::Wait,
     },
     wire::{CreateNetworkRequest, ServiceSpec},
 };
@@ -275,13 +275,40 @@ impl<'d> Deployment<'d> {
     }
 
     /// Checks the stack and writes the objects that its services refer to, but no service. Returns their specs.
-    pub(super) async fn stage(mut self, client: &mut Client) -> Result<Vec<ServiceSpec>, Error> {
+    /// `recorded` has the places that the project knows.
+    pub(super) async fn stage(
+        mut self,
+        client: &mut Client,
+        recorded: &BTreeMap<String, MountPlace>,
+    ) -> Result<Vec<ServiceSpec>, Error> {
         let mut plan = self.checked_plan(client).await?;
         if !self.flags.manner.dry_run {
             self.write_inputs(client, &mut plan).await?;
         }
 
-        Ok(plan.messages().into_iter().filter_map(|service| service.spec).collect())
+        let specs = Vec::from_iter(plan.messages().into_iter().filter_map(|service| service.spec));
+        let placed = specs.iter().filter_map(ServiceSpec::places).flat_map(|places| &places.mounts);
+        for mount in placed {
+            let has_new_place = !mount.place_id.is_empty() && !recorded.contains_key(&mount.key);
+            if has_new_place && self.flags.written_by_run.contains(&mount.target) {
+                self.request.keys_of_run.push(mount.key.clone());
+            }
+        }
+
+        // Otherwise an `up` from another checkout would choose other places, and miss what the run writes.
+        if !self.request.keys_of_run.is_empty() && !self.flags.manner.dry_run {
+            Box::pin(client.until_answered(async |client| self.store_places(client, &plan).await))
+                .await?;
+        }
+        Ok(specs)
+    }
+
+    /// Has the leader record the places of `keys_of_run`.
+    async fn store_places(&self, client: &Client, plan: &StackPlan) -> Result<(), Error> {
+        let submitter = Submitter { request: &self.request, project: self.project };
+        let mut repeated_findings = Vec::new();
+
+        submitter.submit(client, plan, &mut repeated_findings).await.map(drop)
     }
 
     async fn write_inputs(

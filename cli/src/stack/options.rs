@@ -68,6 +68,9 @@ pub(super) struct DeployOptions {
     /// Whether the services are only checked for a run that has a command of its own.
     #[arg(skip)]
     pub(super) has_run_command: bool,
+    /// The paths in the container at which a run writes to bind mounts of the files. The project records their new places.
+    #[arg(skip)]
+    pub(super) written_by_run: Vec<String>,
     /// Whether only the files of a project are sent, for `restart`.
     #[arg(skip)]
     pub(super) is_for_restart: bool,

@@ -129,5 +129,5 @@ async fn check_and_upload(
         ..Default::default()
     };
     let deployment = Deployment::new(&stack, options, request, &prepared, report);
-    deployment.stage(client).await
+    deployment.stage(client, &stored.places).await
 }

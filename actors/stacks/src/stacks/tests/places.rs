@@ -1,7 +1,7 @@
 //! Only the leader's plan decides on the record of a project, and on the facts of its pins and mounts.
 
 use actors_state::store;
-use protocol::swarm::{PreparationRefusal, RevisionKind, ServicePlaces};
+use protocol::swarm::{MountPlace, PreparationRefusal, RevisionKind, ServicePlaces};
 
 use super::*;
 
@@ -53,6 +53,25 @@ fn facts_of_a_client_give_way_to_those_of_the_plan() {
     let stored = content::load(&rig.view, STACK, &stack.revisions[0]).unwrap();
     assert_eq!(stored.services[0].spec.as_ref().unwrap().places().unwrap().pinned_node_id, "n1");
     assert_eq!(rig.view.project(STACK).unwrap().homes["a_web"], "n1");
+}
+
+#[test]
+fn run_records_its_new_places_and_deploys_nothing() {
+    let mut rig = StackRig::new();
+    let mut request = pinned_request(&mut rig, "n1");
+    request.keys_of_run = vec!["./data".into()];
+    let mut planned = with_home("n1");
+    for key in ["./data", "./of-a-flag"] {
+        planned.places.insert(key.into(), MountPlace { id: key.into(), ..Default::default() });
+    }
+    let prepared = prepared_as(&request, planned);
+
+    rig.submit_project(request, prepared, &admin()).unwrap();
+
+    let record = rig.view.project(STACK).unwrap();
+    assert_eq!(Vec::from_iter(record.places.keys()), ["./data"]);
+    assert!(record.homes.is_empty());
+    assert!(rig.view.state::<Stack>(STACK).is_none());
 }
 
 #[test]

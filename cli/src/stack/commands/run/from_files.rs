@@ -74,6 +74,8 @@ pub(super) async fn prepare(
     let moved_mounts =
         take_and_check_mounts(project, &stack, &name, additions, &staging_options).await?;
 
+    staging_options.written_by_run = moved_mounts.remaining_written_targets(&in_files.spec);
+
     if project.named(&name).is_none() {
         // The service is not deployed yet, so it is among the prerequisites below, whose deployment builds its image.
         // `stage` must not build the image again.

@@ -135,6 +135,14 @@ impl PlannedPaths {
         self.mounts.push(mount);
     }
 
+    /// Returns the targets of the writable bind mounts of a `service` that these mounts do not replace.
+    pub(super) fn remaining_written_targets(&self, service: &ServiceSpec) -> Vec<String> {
+        let is_replaced = |own: &Mount| self.mounts.iter().any(|new| new.target == own.target);
+        let written = service.bind_mounts().filter(|own| !own.readonly && !is_replaced(own));
+
+        written.map(|own| own.target.clone()).collect()
+    }
+
     /// Gives the mounts to the service `name`, in place of its own ones at the same targets.
     pub(super) fn add_to(&self, stack: &mut Stack, name: &str) {
         remove_replaced_mounts(stack, name, &self.mounts);

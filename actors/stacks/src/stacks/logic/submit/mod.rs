@@ -67,6 +67,8 @@ pub struct Submission {
     layout: Layout,
     /// The places and homes that replace the stored ones, if they change.
     places: Option<ProjectRecord>,
+    /// Whether nothing but `places` is stored, for a run.
+    stores_only_places: bool,
     /// What the nodes have answered to the first plan about the volumes that services begin to mount.
     found_copies: FoundCopies,
     /// The record of restrictions that replaces the stored one.
@@ -116,6 +118,7 @@ impl Submission {
             was_protected: is_protected(view, &stack.name),
             layout: Layout::of(view, &stack.name),
             places: None,
+            stores_only_places: false,
             found_copies: FoundCopies::new(),
             restrictions: None,
             first_parts: Vec::new(),
@@ -159,6 +162,9 @@ impl Submission {
         // stores, and must work during an upgrade. So that check is made here.
         data_record::check_upgraded(tx, &self.name, self.plan.planner.specs().iter())?;
 
+        if self.stores_only_places {
+            return self.store_places(tx);
+        }
         self.check_against_other_deployments(tx, &stack)?;
 
         self.overrule_commands(tx)?;

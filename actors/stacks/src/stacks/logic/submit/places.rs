@@ -2,7 +2,10 @@
 //!
 //! The client has *finished* the specs of a first plan with its images and secrets. The leader has planned the mounts again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+};
 
 use actors_state::store::View;
 use project_plan::deployment::PreparedDeployment;
@@ -131,9 +134,42 @@ impl Submission {
         let found_copies = answers.map(|answers| answers.volume_copies.clone()).unwrap_or_default();
         set_path_facts(&mut request, prepared);
 
-        let submission =
+        let keys_of_run = mem::take(&mut request.keys_of_run);
+        let mut submission =
             Self::of_specs(view, request, changed_record, author, client, now, random)?;
+        if !keys_of_run.is_empty() {
+            submission.reduce_to_new_places(view, &keys_of_run)?;
+        }
         Ok(Self { found_copies, ..submission })
+    }
+
+    /// Makes this a submission that only adds the planned places of some `keys` to the record. The deployed services stay as
+    /// they are, so all that is recorded for them must stay too.
+    fn reduce_to_new_places(&mut self, view: &View, keys: &[String]) -> Result<(), Error> {
+        self.stores_only_places = true;
+        self.uploads.clear();
+        let Some(planned) = self.places.take() else { return Ok(()) };
+
+        let mut record = stored_places(view, &self.name);
+        let known_ids = BTreeSet::from_iter(record.places.values().map(|place| place.id.clone()));
+        let own_places = keys.iter().filter_map(|key| planned.places.get(key));
+        let outer_keys = own_places.map(|place| &place.part_of);
+
+        for key in keys.iter().chain(outer_keys) {
+            // A renamed folder keeps its ID. Only a deployment may take it from its earlier key.
+            if let Some(place) = planned.places.get(key)
+                && !known_ids.contains(&place.id)
+            {
+                record.places.entry(key.clone()).or_insert_with(|| place.clone());
+            }
+        }
+        if record.folder.is_empty() {
+            record.folder.clone_from(&planned.folder);
+        }
+
+        rights::check_places(view, &self.author(), &self.name, &record)?;
+        self.places = Some(record);
+        Ok(())
     }
 }
 
