@@ -31,7 +31,7 @@ pub enum CheckoutRole {
     Remote,
 }
 
-/// A path of a checkout at or inside a relative source that has a recorded place.
+/// A path of a checkout at or inside a source that has a recorded place.
 pub struct RecordedSource<'p> {
     pub key: &'p str,
     pub place: &'p MountPlace,
@@ -47,10 +47,19 @@ impl<'p> RecordedSource<'p> {
         folder: &Path,
         places: &'p BTreeMap<String, MountPlace>,
     ) -> Option<Self> {
+        Self::innermost(path, places, |key| path_of_key(key, folder))
+    }
+
+    /// Like [`Self::around`], for a caller that knows the path of each key on its machine.
+    pub fn innermost(
+        path: &Path,
+        places: &'p BTreeMap<String, MountPlace>,
+        local_path: impl Fn(&str) -> Option<PathBuf>,
+    ) -> Option<Self> {
         let mut candidates = Vec::new();
 
         for (key, place) in places {
-            let Some(source) = path_of_key(key, folder) else { continue };
+            let Some(source) = local_path(key) else { continue };
             let Ok(inner) = path.strip_prefix(source) else { continue };
 
             if key != PROJECT_FOLDER || inner.as_os_str().is_empty() {

@@ -152,7 +152,7 @@ async fn take_and_check_mounts(
     let stored = objects::stored_stack(&mut project.client, &project.name).await?;
     let folder = stack.project_folder.clone().unwrap_or_default();
     let service = &stack.service(name).expect("it is selected").spec;
-    let paths = PlannedPaths::take(additions, service, &folder, &stored.places, &project.client);
+    let paths = PlannedPaths::take(additions, service, &folder, &stored.places, &project.client)?;
 
     let mut as_run = stack.clone();
     paths.add_to(&mut as_run, name);

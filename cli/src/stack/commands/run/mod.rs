@@ -1,14 +1,20 @@
 //! `swarmctl run`: runs a command in a new task that has the settings of a service.
 
 mod from_files;
+mod node_paths;
 mod overrides;
 mod volume_paths;
+
+use std::env;
 
 use clap::Args;
 use protocol::{compose_container::labels_of_run, swarm::RunOptions, wire::ServiceSpec};
 use swarm_client::Error;
 
-use self::overrides::Overrides;
+use self::{
+    node_paths::{NodePaths, UserFolder, on_node_of_data},
+    overrides::Overrides,
+};
 use super::{
     exec::{ComposeStreams, service_and_command},
     target::DeployedProject,
@@ -18,7 +24,10 @@ use crate::{
     accept::Acceptance,
     connection::Connection,
     service::runs::{self, RunFlags},
-    stack::{files::ProjectFiles, objects::spec_of},
+    stack::{
+        files::ProjectFiles,
+        objects::{self, spec_of},
+    },
     task::exec::StreamFlags,
     text, value,
 };
@@ -139,6 +148,23 @@ fn set_entrypoint(run: &mut RunFlags, entrypoint: &str) -> Result<(), Error> {
     Ok(())
 }
 
+/// Returns the other node on which the project has data in the paths of `--volume`, for a run without compose files.
+async fn node_of_data(
+    project: &mut DeployedProject,
+    additions: &ServiceSpec,
+) -> Result<Option<String>, Error> {
+    let stored = objects::stored_stack(&mut project.client, &project.name).await?;
+    let folder = env::current_dir()?;
+    let mounts = Vec::from_iter(additions.bind_mounts());
+
+    let node_id = NodePaths::new(&stored.places, UserFolder::Other(&folder), &project.client)
+        .other_node(&mounts)?;
+    if node_id.is_some() {
+        text::findings::print(&Vec::from_iter(mounts.into_iter().map(on_node_of_data)));
+    }
+    Ok(node_id.map(str::to_owned))
+}
+
 impl RunInProject {
     fn changes_settings(&self) -> bool {
         let Preparation { build, pull, remove_orphans, .. } = self.preparation;
@@ -184,11 +210,14 @@ impl RunInProject {
             spec = project.service(key)?.spec.clone();
         }
 
-        // `from_files::prepare` has moved some bind mounts of `--volume` into the spec. Any that remain are paths of this
-        // machine, so the run must be placed on this node.
-        run.mounts_local_paths = additions.bind_mounts().next().is_some();
-        if run.mounts_local_paths {
-            additions.add_pin(&project.client.node_id);
+        // `from_files::prepare` has moved some bind mounts of `--volume` into the spec. Any that remain are paths of one
+        // node, so the run must be placed there.
+        let mounts_paths = additions.bind_mounts().next().is_some();
+        if mounts_paths {
+            let data_node =
+                if uses_compose_files { None } else { node_of_data(project, &additions).await? };
+            run.mounts_local_paths = data_node.is_none();
+            additions.add_pin(data_node.as_ref().unwrap_or(&project.client.node_id));
         }
 
         let mut options =

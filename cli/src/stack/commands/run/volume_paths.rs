@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    mem,
+    env, mem,
     path::{Path, PathBuf},
 };
 
@@ -13,7 +13,9 @@ use protocol::{
     wire::{Mount, ServiceSpec, mount::Type},
 };
 use rollout::plan::run_data::{PROJECT_FOLDER, RecordedSource, path_of_key};
-use swarm_client::Client;
+use swarm_client::{Client, Error};
+
+use super::node_paths::{NodePaths, UserFolder, on_node_of_data};
 
 /// The bind mounts of the flags that go into the plan.
 #[derive(Default)]
@@ -21,45 +23,66 @@ pub(super) struct PlannedPaths {
     mounts: Vec<Mount>,
     /// The names that compose files would give the recorded sources, by their absolute paths.
     relative_sources: BTreeMap<String, String>,
+    /// The other node on which the run must mount its paths.
+    node_id: Option<String>,
     pub(super) findings: Vec<Finding>,
 }
 
 impl PlannedPaths {
     /// Takes those bind mounts out of the `additions` of a run that cannot simply be mounted from this machine.
-    /// `service` is the spec that the files have for the run.
+    /// `service` is the spec that the files have for the run. Fails if the paths are on several nodes.
     pub(super) fn take(
         additions: &mut ServiceSpec,
         service: &ServiceSpec,
         folder: &Path,
         places: &BTreeMap<String, MountPlace>,
         client: &Client,
-    ) -> Self {
+    ) -> Result<Self, Error> {
         let mut planned = Self::default();
-        let Some(container) = additions.container_mut() else { return planned };
+        let Some(container) = additions.container_mut() else { return Ok(planned) };
 
+        let mut plain_paths = Vec::new();
         for mount in mem::take(&mut container.mounts) {
+            let is_in_project = Path::new(&mount.source).starts_with(folder);
+
             if mount.r#type() != Type::Bind {
                 container.mounts.push(mount);
             } else if let Some(data) = data_elsewhere(&mount, folder, places, client) {
                 planned.add_project_data(mount, &data);
-            } else if client.is_local() {
-                container.mounts.push(mount);
-            } else {
+            } else if is_in_project && !client.is_local() {
                 planned.add_remote_path(mount, folder);
+            } else {
+                plain_paths.push(mount);
+            }
+        }
+
+        let node_paths = NodePaths::new(places, UserFolder::Project(folder), client);
+        planned.node_id = node_paths.other_node(&Vec::from_iter(&plain_paths))?.map(str::to_owned);
+
+        for mount in plain_paths {
+            if !client.is_local() {
+                planned.add_remote_path(mount, folder);
+            } else if planned.node_id.is_some() {
+                planned.findings.push(on_node_of_data(&mount));
+                planned.mounts.push(mount);
+            } else {
+                container.mounts.push(mount);
             }
         }
 
         for (key, place) in places {
-            let Some(path) = path_of_key(key, folder) else { continue };
-            if place.is_volume() {
-                let data = RecordedSource { key, place, inner: PathBuf::new() };
+            let Some(path) = local_path(key, folder) else { continue };
+            let data = RecordedSource { key, place, inner: PathBuf::new() };
+
+            let has_one_copy = place.is_volume() || !place.node_id.is_empty();
+            if has_one_copy && !is_here(&data, &path, client) {
                 planned.add_nested_data(&data, &path, &container.mounts, service);
             }
         }
-        planned
+        Ok(planned)
     }
 
-    /// Shows the data of a volume inside each of the `direct` mounts that contains its outdated local `path`, as `.:/p` does.
+    /// Shows data that is elsewhere inside each of the `direct` mounts that contains its outdated local `path`, as `.:/p` does.
     fn add_nested_data(
         &mut self,
         data: &RecordedSource<'_>,
@@ -114,7 +137,9 @@ impl PlannedPaths {
         }
 
         let written = Path::new(data.key).join(&data.inner);
-        self.relative_sources.insert(mount.source.clone(), written.display().to_string());
+        if written.is_relative() {
+            self.relative_sources.insert(mount.source.clone(), written.display().to_string());
+        }
         self.mounts.push(mount);
     }
 
@@ -150,6 +175,15 @@ impl PlannedPaths {
             own.extend_from_slice(&self.mounts);
         }
 
+        // To the plan this is a constraint of the user, so it sends the other files of the service to that node.
+        if let Some(node_id) = &self.node_id
+            && let Some(service) =
+                stack.services.iter_mut().find(|service| service.spec.name() == name)
+        {
+            let task = service.spec.task.get_or_insert_default();
+            task.placement.get_or_insert_default().constraints.push(format!("node.id=={node_id}"));
+        }
+
         for (source, written) in &self.relative_sources {
             stack.relative_sources.entry(source.clone()).or_insert_with(|| written.clone());
         }
@@ -176,7 +210,12 @@ fn data_elsewhere<'p>(
     client: &Client,
 ) -> Option<RecordedSource<'p>> {
     let path = Path::new(&mount.source);
-    let data = RecordedSource::around(path, folder, places)?;
+    let data = RecordedSource::innermost(path, places, |key| local_path(key, folder))?;
+
+    // The path is the same on the node of the data, so the run only has to go there.
+    if data.key.starts_with('/') && !data.place.is_volume() {
+        return None;
+    }
 
     // `$PWD` is the usual place for results, and a single local file is the usual input.
     let is_local_file = !data.inner.as_os_str().is_empty() && path.is_file();
@@ -184,10 +223,26 @@ fn data_elsewhere<'p>(
         return None;
     }
 
+    (!is_here(&data, path, client)).then_some(data)
+}
+
+/// Returns the path that a key such as `../shared`, `~/data` or `/srv` has on this machine.
+fn local_path(key: &str, folder: &Path) -> Option<PathBuf> {
+    if key.starts_with('/') {
+        return Some(key.into());
+    }
+
+    match Path::new(key).strip_prefix("~") {
+        Ok(inner) => Some(env::home_dir()?.join(inner)),
+        Err(_) => path_of_key(key, folder),
+    }
+}
+
+/// Whether some data lies at a `path` of this machine.
+fn is_here(data: &RecordedSource<'_>, path: &Path, client: &Client) -> bool {
     let resolved = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let is_this_path = data.is_at(&client.node_id, path) || data.is_at(&client.node_id, &resolved);
-    let is_here = client.is_local() && is_this_path;
-    (!is_here).then_some(data)
+    client.is_local() && is_this_path
 }
 
 #[cfg(test)]
@@ -223,6 +278,15 @@ mod tests {
         let planned = planned_for(vec![bind("/shop/data", "/data")]);
 
         assert_eq!(planned.mounts, [bind("/shop/data", "/p/data")]);
+    }
+
+    #[test]
+    fn every_kind_of_key_has_a_path_on_this_machine() {
+        let path_of = |key| local_path(key, Path::new("/srv/shop"));
+
+        assert_eq!(path_of("../data"), Some("/srv/data".into()));
+        assert_eq!(path_of("/mnt/data"), Some("/mnt/data".into()));
+        assert_eq!(path_of("~/data"), env::home_dir().map(|home| home.join("data")));
     }
 
     #[test]
