@@ -186,6 +186,24 @@ fn rollback_of_a_service_follows_its_project_folder() {
 }
 
 #[test]
+fn rollback_follows_a_folder_that_has_swapped_names_with_another() {
+    let mut record = record();
+    let renamed = MountPlace { path: "/shop/logs".into(), ..record.places["./pg"].clone() };
+    record.places.insert("./logs".into(), renamed);
+    record.places.get_mut("./pg").unwrap().id = "second".into();
+
+    for is_read_only in [false, true] {
+        let mut earlier = deployed();
+        earlier.container_mut().unwrap().mounts[0].readonly = is_read_only;
+
+        restore(&store_with(&record), Some(&service(deployed())), &mut earlier);
+
+        assert_eq!(first_source(&earlier), "/shop/logs");
+        assert_eq!(earlier.places().unwrap().mounts[0].key, "./logs");
+    }
+}
+
+#[test]
 fn edited_label_is_written_again() {
     let spec = admitted(deployed(), |spec| {
         labels(spec).insert(NEEDS_HEALTHY_LABEL.into(), "shop_web".into());

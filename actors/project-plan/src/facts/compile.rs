@@ -119,12 +119,19 @@ fn nested_data(paths: &[ProjectPath], mounts: &[Mount]) -> Vec<Mount> {
     nested
 }
 
-/// Gives each written path the present location of its place, also if the record no longer lists the move.
+/// Gives each path with data the present key and location of its place, also if the record no longer lists the move.
 fn follow_places(spec: &mut ServiceSpec, project: &str, record: &ProjectRecord) {
-    let places = spec.places().cloned().unwrap_or_default();
+    let mut places = spec.places().cloned().unwrap_or_default();
 
     for mount in take_mounts(spec) {
-        match written_place(&mount, &places, record) {
+        let followed = followed_place(&mount, &places, record);
+        if let Some((key, _)) = followed
+            && let Some(fact) = places.mounts.iter_mut().find(|fact| fact.target == mount.target)
+        {
+            fact.key.clone_from(key);
+        }
+
+        match followed {
             Some((key, place)) if place.path.is_empty() => {
                 mount_volume(&VolumePlace::of(project, key, place), mount, spec);
             }
@@ -140,6 +147,10 @@ fn follow_places(spec: &mut ServiceSpec, project: &str, record: &ProjectRecord) 
             None => push_mount(mount, spec),
         }
     }
+
+    // The pin may have changed meanwhile.
+    let present = spec.places().cloned().unwrap_or_default();
+    spec.set_places(ServicePlaces { mounts: places.mounts, ..present });
 }
 
 /// Pins a spec to the node of a place, because the same path on another node has other data. A service that has left its
@@ -154,18 +165,25 @@ fn is_at_home(spec: &ServiceSpec, record: &ProjectRecord) -> bool {
     spec.pinned_node() == record.homes.get(spec.name()).map(String::as_str)
 }
 
-/// Returns the key and the place of a writable bind mount, unless a deployment has chosen another place since.
-fn written_place<'r>(
+/// Returns the present key and the place of a bind mount, unless a deployment has chosen another place since. A renamed folder
+/// keeps its ID under another key. A read-only mount follows only such a rename, after which its path may have other data.
+fn followed_place<'r>(
     mount: &Mount,
     places: &ServicePlaces,
     record: &'r ProjectRecord,
 ) -> Option<(&'r String, &'r MountPlace)> {
-    if mount.r#type() != Type::Bind || mount.readonly {
+    if mount.r#type() != Type::Bind {
         return None;
     }
 
     let fact = places.of_mount(mount).filter(|fact| !fact.place_id.is_empty())?;
-    record.places.get_key_value(&fact.key).filter(|(_, place)| place.id == fact.place_id)
+    let has_id = |(_, place): &(&String, &MountPlace)| place.id == fact.place_id;
+
+    match record.places.get_key_value(&fact.key).filter(has_id) {
+        Some(_) if mount.readonly => None,
+        Some(under_same_key) => Some(under_same_key),
+        None => record.places.iter().find(has_id),
+    }
 }
 
 /// Makes a task fail on a node that lacks a mounted folder. It would otherwise start with a new, empty one.
