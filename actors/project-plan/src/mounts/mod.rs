@@ -117,6 +117,7 @@ pub fn plan(
     // Choose the node of each service, and rewrite its mounts.
     for spec in &mut specs {
         let service = spec.name().to_owned();
+        planner.add_data_of_writable_folders(spec);
         planner.add_nested_data(spec);
         planner.add_service(spec).map_err(|reason| PreparationRefusal { service, reason })?;
 
@@ -153,8 +154,8 @@ struct MountPlanner<'p> {
     sources: Sources,
     /// The node on which each volume of a service with bound volumes will lie.
     expected_nodes: BTreeMap<String, String>,
-    /// The sources that are mounted as parts of an outer volume.
-    parts: BTreeSet<String>,
+    /// The sources that are mounted as parts of an outer volume, or that the users of an outer folder mount too.
+    shared_sources: BTreeSet<String>,
     /// A mount of each source that gets sent because no place of its data was found.
     sent_without_place: Vec<Mount>,
     /// Whether a service goes on reading a path of another checkout, because this one lacks its files.
@@ -183,7 +184,7 @@ impl<'p> MountPlanner<'p> {
             group_members: together::group_members(&all),
             members_sharing_home: together::members_sharing_home(&all, &cluster.record),
             expected_nodes: BTreeMap::new(),
-            parts: BTreeSet::new(),
+            shared_sources: BTreeSet::new(),
             sent_without_place: Vec::new(),
             keeps_earlier_path: false,
             sources: Sources::new(project, &all, cluster),

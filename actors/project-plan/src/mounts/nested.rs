@@ -1,12 +1,16 @@
-//! Lets a service that reads an outer folder see the live data inside it, as a backup job with `./data:ro` must see what
+//! Lets a service that mounts an outer folder see the live data inside it, as a backup job with `./data:ro` must see what
 //! a database writes to `./data/db`.
 
-use std::{collections::BTreeSet, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    slice,
+};
 
 use protocol::{
     finding::FindingCode,
     project_path::volume_of,
-    swarm::mount_source::Kind,
+    swarm::{MountPlace, mount_source::Kind},
     wire::{Mount, ServiceSpec},
 };
 
@@ -59,6 +63,96 @@ impl MountPlanner<'_> {
         }
     }
 
+    /// Adds mounts so that a service which begins to mount a writable folder gets the data that earlier deployments have put
+    /// outside that folder's place. For example, `./data` has moved into a volume, and a new service mounts `.:/app`.
+    ///
+    /// The service gets a warning for the data that it cannot mount.
+    pub(super) fn add_data_of_writable_folders(&mut self, spec: &mut ServiceSpec) {
+        let is_written =
+            |mount: &&Mount| !self.sources.is_of_node(mount) && self.sources.is_writable(mount);
+
+        for outer in Vec::from_iter(spec.bind_mounts().filter(is_written).cloned()) {
+            for inner in self.data_inside(&outer) {
+                let around = spec.task.as_ref().and_then(|task| task.mount_around(&inner.target));
+                if around != Some(&outer) || self.has_run_without(spec.name(), &outer, &inner) {
+                    continue;
+                }
+
+                if self.can_add_volume(spec, &outer, &inner) {
+                    self.shared_sources.insert(inner.source.clone());
+                    let Some(container) = spec.container_mut() else { return };
+                    container.mounts.push(inner);
+                } else if self.is_mounted_directly(&outer) {
+                    // A sent folder has the warning of `find_sources_inside_volumes`.
+                    self.warn_of_copy(spec, &inner);
+                }
+            }
+        }
+    }
+
+    /// Whether a service has had `outer` without `inner`. The mount would then replace its containers, and hide what they have
+    /// written there. A new service may be a renamed one, so it does as the others with a mount at that path.
+    fn has_run_without(&self, service: &str, outer: &Mount, inner: &Mount) -> bool {
+        if !self.cluster.record.places.contains_key(self.sources.key(outer)) {
+            return false;
+        }
+
+        let mut targets = BTreeMap::<&str, BTreeSet<&Path>>::new();
+        for (name, deployed) in &self.cluster.deployed {
+            let mounted = deployed.mounts.iter().map(|mount| Path::new(&mount.target));
+            targets.entry(name.as_str()).or_default().extend(mounted);
+        }
+        for used in &self.cluster.project.record.uses {
+            targets.entry(used.service.as_str()).or_default().insert(Path::new(&used.target));
+        }
+        targets.retain(|_, paths| paths.contains(Path::new(&outer.target)));
+
+        let lacks_inner = |paths: &BTreeSet<&Path>| !paths.contains(Path::new(&inner.target));
+        match targets.get(service) {
+            Some(own) => lacks_inner(own),
+            None => targets.values().any(lacks_inner),
+        }
+    }
+
+    /// Whether the data of `inner` is in a volume on a node on which a service can also have `outer`. The replicas that share
+    /// a writable folder run on one node anyway.
+    fn can_add_volume(&self, spec: &ServiceSpec, outer: &Mount, inner: &Mount) -> bool {
+        let is_volume = self.recorded_place(inner).is_some_and(MountPlace::is_volume);
+        let has_data = !self.nodes_of_sources(slice::from_ref(inner)).is_empty();
+        // The engine cannot create a mount point in a read-only folder.
+        let has_mount_point = !outer.readonly || self.kind_of(inner) == Some(Kind::Folder);
+
+        let own_sources = spec.bind_mounts().filter(|mount| self.recorded_place(mount).is_some());
+        let sources = Vec::from_iter(own_sources.chain([inner]).cloned());
+        let has_node = !is_global(spec) && self.has_node_with_data(spec, &sources);
+
+        is_volume && has_data && has_mount_point && has_node
+    }
+
+    fn is_mounted_directly(&self, mount: &Mount) -> bool {
+        match self.recorded_place(mount) {
+            Some(place) => !place.is_volume(),
+            None => self.cluster.local_node.is_some(),
+        }
+    }
+
+    /// Whether a writable folder has `inner` within its own place, or will have once both are placed.
+    fn has_within_place(&self, outer: &Mount, inner: &Mount) -> bool {
+        let Some(place) = self.cluster.record.places.get(self.sources.key(inner)) else {
+            return true;
+        };
+
+        let is_same_source = Path::new(&inner.source) == Path::new(&outer.source);
+        let shares_volume = !place.part_of.is_empty()
+            && Path::new(self.sources.key(outer)).starts_with(&place.part_of);
+        let is_within_path = self.recorded_place(outer).is_some_and(|around| {
+            !around.path.is_empty()
+                && around.node_id == place.node_id
+                && Path::new(&place.path).starts_with(&around.path)
+        });
+        is_same_source || shares_volume || is_within_path
+    }
+
     /// Sends a folder with only the mount points for `nested`, in place of one that the checkout lacks. Without it, the target
     /// would be a writable folder of the container.
     fn send_missing_folder(&mut self, outer: Mount, nested: &[Mount], service: &str) {
@@ -93,10 +187,13 @@ impl MountPlanner<'_> {
 
     /// Whether a service has a single task, and one node has both its own data and that of these mounts.
     pub(super) fn can_run_beside(&self, spec: &ServiceSpec, nested: &[Mount]) -> bool {
-        let nodes = self.nodes_with_data(spec, nested);
-
         let is_single = !is_global(spec) && spec.replicas_max() <= Some(1);
-        is_single && nodes.len() <= 1 && nodes.iter().all(|node| self.is_allowed_on(spec, node))
+        is_single && self.has_node_with_data(spec, nested)
+    }
+
+    fn has_node_with_data(&self, spec: &ServiceSpec, nested: &[Mount]) -> bool {
+        let nodes = self.nodes_with_data(spec, nested);
+        nodes.len() <= 1 && nodes.iter().all(|node| self.is_allowed_on(spec, node))
     }
 
     /// Whether the project folder is on a node, and no data draws a service with these mounts to another one.
@@ -109,6 +206,15 @@ impl MountPlanner<'_> {
     fn nodes_with_data(&self, spec: &ServiceSpec, nested: &[Mount]) -> BTreeSet<&str> {
         let own_node = self.plan.record.homes.get(spec.name()).map(String::as_str);
         let mut nodes = BTreeSet::from_iter(own_node.into_iter().chain(self.node_of_volumes(spec)));
+
+        nodes.extend(self.nodes_of_sources(nested));
+        nodes.remove("");
+        nodes
+    }
+
+    /// Returns the nodes with the data of these mounts.
+    fn nodes_of_sources(&self, nested: &[Mount]) -> BTreeSet<&str> {
+        let mut nodes = BTreeSet::new();
 
         for inner in nested {
             let volume = volume_of(self.project.stack, self.sources.key(inner));
@@ -126,7 +232,7 @@ impl MountPlanner<'_> {
         nodes
     }
 
-    /// Returns a read-only mount for each outermost written folder inside the source of a mount.
+    /// Returns a mount like `outer` for each outermost written folder inside its source whose data lies elsewhere.
     pub(super) fn data_inside(&self, outer: &Mount) -> Vec<Mount> {
         let mut nested = Vec::<Mount>::new();
 
@@ -138,8 +244,10 @@ impl MountPlanner<'_> {
             let is_folder = matches!(self.kind_of(&inner), Some(Kind::Folder | Kind::Absent));
             let is_covered =
                 nested.iter().any(|other| Path::new(source).starts_with(&other.source));
+            let is_shown = self.sources.is_writable(outer) && self.has_within_place(outer, &inner);
             if is_folder
                 && !is_covered
+                && !is_shown
                 && self.sources.is_writable(&inner)
                 && self.is_elsewhere(&inner)
             {

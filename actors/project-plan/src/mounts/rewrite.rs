@@ -266,7 +266,7 @@ impl MountPlanner<'_> {
         let statement = format!("{own_key} {relation} volume {volume}");
         self.findings.push(FindingCode::FolderVolume.of_service(spec.name(), statement));
         if is_part {
-            self.parts.insert(mount.source.clone());
+            self.shared_sources.insert(mount.source.clone());
         }
 
         // The client uploads only what some service mounts. So there is no source if `./data/db` is still mounted,

@@ -30,7 +30,7 @@ impl MountPlanner<'_> {
             let outer =
                 self.plan.folders.iter().find(|(_, folder)| parent.starts_with(&folder.source));
             if let Some((volume, _)) = outer
-                && !self.parts.contains(source)
+                && !self.shared_sources.contains(source)
             {
                 let message = format!(
                     "{key} is separate from its copy in volume {volume}: changes in one do not \

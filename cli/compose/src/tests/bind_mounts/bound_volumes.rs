@@ -80,3 +80,53 @@ fn reader_of_the_project_folder_gets_moved_data_whose_original_is_renamed() {
     let mounts = &stack.service("p_a").unwrap().spec.container().unwrap().mounts;
     assert!(mounts.iter().any(|mount| mount.source == volume && mount.target == "/p/data"));
 }
+
+/// Plans a service with `.:/p` after `./data` has moved to `n2`. Returns whether it gets that data, and the warnings.
+fn writer_around_moved_data(mut cluster: Cluster) -> (bool, String) {
+    let folder = checkout("");
+    let file =
+        "services: {a: {image: a, volumes: ['.:/p']}, b: {image: b, volumes: ['./data:/d']}}";
+    fs::write(folder.path().join("compose.yml"), file).unwrap();
+
+    let volume = protocol::project_path::volume_of("p", "./data");
+    cluster.record.places.insert("./data".into(), MountPlace::default());
+    cluster.bound_nodes.insert(volume.clone(), ["n2".to_owned()].into());
+
+    let planned = cluster.plan(folder.path(), N1).unwrap();
+
+    let mounts = &planned.stack.service("p_a").unwrap().spec.container().unwrap().mounts;
+    let has_data = mounts.iter().any(|mount| mount.source == volume && mount.target == "/p/data");
+    (has_data, planned.warnings.concat())
+}
+
+#[test]
+fn new_writer_of_the_project_folder_gets_moved_data() {
+    let cluster = Cluster { is_removed: true, ..Cluster::default() };
+
+    let (has_data, warnings) = writer_around_moved_data(cluster);
+
+    assert!(has_data);
+    assert!(!warnings.contains("separate from its copy"), "{warnings}");
+}
+
+#[test]
+fn writer_that_is_tied_to_another_node_than_moved_data_gets_a_warning() {
+    let mut cluster = Cluster { is_removed: true, ..Cluster::default() };
+    cluster.record.homes.insert("p_a".into(), "n1".into());
+
+    let (has_data, warnings) = writer_around_moved_data(cluster);
+
+    assert!(!has_data);
+    assert!(warnings.contains("not the live data"), "{warnings}");
+}
+
+#[test]
+fn deployed_writer_of_the_project_folder_gets_no_further_mount() {
+    let mount = super::Mount { target: "/p".into(), ..Default::default() };
+    let mut cluster = Cluster { earlier_mount: Some(mount), ..Cluster::default() };
+    cluster.record.places.insert("./".into(), MountPlace::default());
+
+    let (has_data, _) = writer_around_moved_data(cluster);
+
+    assert!(!has_data);
+}

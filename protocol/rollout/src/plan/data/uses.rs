@@ -259,6 +259,11 @@ pub(super) fn is_part_of(inner: &DataUse, outer: &DataUse) -> bool {
     mounted_path(outer).join(rest) == mounted_path(inner)
 }
 
+/// Whether a path lies inside a folder, and is not that folder itself.
+pub(super) fn is_below(path: &str, folder: &str) -> bool {
+    Path::new(path).parent().is_some_and(|parent| parent.starts_with(folder))
+}
+
 /// Whether two uses show the same files, at whichever paths.
 pub(super) fn is_same_place(one: &DataUse, other: &DataUse) -> bool {
     mounted_path(one) == mounted_path(other)

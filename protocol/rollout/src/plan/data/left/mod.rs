@@ -15,7 +15,7 @@ use protocol::{
 
 use super::{
     DataSnapshot,
-    uses::{ServiceMounts, is_part_of, is_same_place, program_of},
+    uses::{ServiceMounts, is_below, is_part_of, is_same_place, program_of},
 };
 
 /// A path that starts without its data.
@@ -54,9 +54,16 @@ pub fn find<'d>(
         )
     };
 
+    // The plan adds such a mount for as long as another service names its source, so the next deployment may drop it.
+    let is_inside_folder = |inner: &DataUse| {
+        before.uses.iter().any(|outer| {
+            let is_folder = matches!(outer.kind(), Kind::NodePath | Kind::SentFolder);
+            is_folder && outer.service == inner.service && is_below(&inner.target, &outer.target)
+        })
+    };
     let goes_on_writing = |one: &DataUse| match by_name.get(one.service.as_str()) {
         Some(service) => service.written.iter().any(|own| is_same_place(own, one)),
-        None => staying.contains(&one.service),
+        None => staying.contains(&one.service) && !is_inside_folder(one),
     };
 
     let mut left = Vec::new();
