@@ -251,6 +251,7 @@ fn with_deployed(running: &Running, cluster: &DataSnapshot) -> ProjectData {
     users.extend(record.read_only_uses.iter().map(|one| &one.service));
     record.images.retain(|service, _| users.contains(service));
     record.programs.retain(|service, _| users.contains(service));
+    record.covered_paths.retain(|service, _| users.contains(service));
     record.service_files.retain(|service, _| running.contains_key(service));
 
     let mut record = next_record(&record, &deployed_mounts(running, cluster), &[]);

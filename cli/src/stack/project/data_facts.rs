@@ -10,8 +10,9 @@ use compose::{Stack, is_empty_folder};
 use protocol::{
     local_volume::is_system_path,
     swarm::{DataFacts, FoundPath, MountPlace, ProjectData, ProjectOrigin},
-    wire::{Service, Task, mount::Type},
+    wire::{Service, Task},
 };
+use rollout::plan::data::file_targets;
 use swarm_client::{Client, Error, object::task::is_running};
 
 use super::{copied_folder, origin};
@@ -26,7 +27,7 @@ pub(super) struct LocalData {
     places: BTreeMap<String, MountPlace>,
     /// The paths that deployed services read on that node.
     read_paths: Vec<String>,
-    /// The paths inside the places over which the files mount a volume.
+    /// The paths inside the places over which the files mount something.
     covered_paths: Vec<PathBuf>,
 }
 
@@ -62,7 +63,7 @@ impl LocalData {
         self
     }
 
-    /// Adds the paths that volumes cover inside the places, as `/app/node_modules` does below `.:/app`.
+    /// Adds the paths that other mounts cover inside the places, as `/app/node_modules` does below `.:/app`.
     pub(super) fn with_covered_paths(
         mut self,
         stack: &Stack,
@@ -71,12 +72,12 @@ impl LocalData {
         for outer in record.into_iter().flat_map(|record| &record.uses) {
             let is_local = self.places.values().any(|place| place.path == outer.location);
             let service = stack.service(&outer.service).filter(|_| is_local);
-            let Some(container) = service.and_then(|service| service.spec.container()) else {
-                continue;
-            };
+            let Some(service) = service else { continue };
+            let Some(container) = service.spec.container() else { continue };
 
-            for mount in container.mounts.iter().filter(|mount| mount.r#type() == Type::Volume) {
-                if let Ok(inner) = Path::new(&mount.target).strip_prefix(&outer.target)
+            let mounted = container.mounts.iter().map(|mount| mount.target.as_str());
+            for target in mounted.chain(file_targets(&service.spec)) {
+                if let Ok(inner) = Path::new(target).strip_prefix(&outer.target)
                     && !inner.as_os_str().is_empty()
                 {
                     self.covered_paths.push(Path::new(&outer.location).join(inner));
@@ -180,7 +181,12 @@ impl LocalData {
             (service.spec.name().to_owned(), origin::file_key(Path::new(service.place.file_name())))
         };
 
+        let filled =
+            self.covered_paths.iter().filter(|path| path.is_dir() && !is_empty_folder(path));
+        let filled_paths = filled.map(|path| path.display().to_string()).collect();
+
         DataFacts {
+            filled_paths,
             is_named_after_folder,
             has_namesake_folder,
             origin: Some(self.origin),

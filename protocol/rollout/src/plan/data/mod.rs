@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
     finding::Finding,
-    swarm::{DataFacts, ImagePaths, LocalVolume, ProjectData},
+    swarm::{CoveredPaths, DataFacts, ImagePaths, LocalVolume, ProjectData},
     wire::{Node, ServiceSpec},
 };
 
 pub use self::{
     left::LeftData,
-    uses::{ServiceMounts, location_of, mounted_path, normalized, program_of},
+    uses::{ServiceMounts, file_targets, location_of, mounted_path, normalized, program_of},
 };
 use crate::planner::Running;
 
@@ -105,6 +105,10 @@ pub fn add_uses(record: &mut ProjectData, services: &[ServiceMounts<'_>]) {
 
         if !service.written.is_empty() {
             record.programs.insert(service.name.to_owned(), program_of(service.spec).to_owned());
+
+            let targets = BTreeSet::from_iter(service.covers.iter().map(|one| one.target.clone()));
+            let covered = CoveredPaths { targets: targets.into_iter().collect() };
+            record.covered_paths.insert(service.name.to_owned(), covered);
         }
     }
 

@@ -11,7 +11,7 @@ use protocol::{
     image_volume::{VolumeOwner, is_generated_name},
     local_volume::is_system_path,
     swarm::{DataFacts, DataUse, ImagePaths, ProjectData, Sticky, data_use::Kind},
-    wire::{Mount, Service, ServiceSpec, mount::Type},
+    wire::{Mount, Service, ServiceSpec, config_reference, mount::Type, secret_reference},
 };
 
 use super::DataSnapshot;
@@ -25,6 +25,8 @@ pub struct ServiceMounts<'s> {
     pub(super) written: Vec<DataUse>,
     /// The places that it only reads, or whose content is disposable.
     others: Vec<DataUse>,
+    /// The mounts, secrets and configs without data that hide a part of a written place.
+    pub(super) covers: Vec<DataUse>,
     /// `None` while no image of the service is known.
     pub(super) image: Option<ImagePaths>,
 }
@@ -84,6 +86,24 @@ pub fn program_of(spec: &ServiceSpec) -> &str {
     spec.label(NAMESPACE_LABEL).filter(has_named_image).unwrap_or(name)
 }
 
+/// Returns the paths at which the containers of a service get secrets and configs.
+pub fn file_targets(spec: &ServiceSpec) -> Vec<&str> {
+    let Some(container) = spec.container() else { return Vec::new() };
+
+    let mut targets = Vec::new();
+    for secret in &container.secrets {
+        if let Some(secret_reference::Target::File(file)) = &secret.target {
+            targets.push(file.name.as_str());
+        }
+    }
+    for config in &container.configs {
+        if let Some(config_reference::Target::File(file)) = &config.target {
+            targets.push(file.name.as_str());
+        }
+    }
+    targets
+}
+
 fn kind_of(mount: &Mount, cluster: &DataSnapshot) -> Kind {
     if mount.r#type() == Type::Bind {
         Kind::NodePath
@@ -132,6 +152,7 @@ impl<'s> ServiceMounts<'s> {
             spec,
             written: Vec::new(),
             others: Vec::new(),
+            covers: Vec::new(),
             image: image.cloned(),
         };
 
@@ -158,7 +179,25 @@ impl<'s> ServiceMounts<'s> {
                 mounts.add_image_volume(spec, path, &names.at(path));
             }
         }
+
+        mounts.covers = mounts.find_covers();
         mounts
+    }
+
+    fn find_covers(&self) -> Vec<DataUse> {
+        let mounted = self.others.iter().filter(|own| own.kind() != Kind::ImageVolume).cloned();
+        let files = file_targets(self.spec).into_iter();
+        let sent = files.map(|target| self.use_of(Kind::Volume, target, ""));
+
+        mounted.chain(sent).filter(|cover| self.place_below(cover).is_some()).collect()
+    }
+
+    /// Returns the written place of which a mount hides a part.
+    pub(super) fn place_below(&self, cover: &DataUse) -> Option<&DataUse> {
+        let places = self.written.iter().chain(&self.others);
+        let around = places.filter(|own| is_below(&cover.target, &own.target));
+
+        around.max_by_key(|own| own.target.len()).filter(|own| self.written.contains(own))
     }
 
     fn add_mount(&mut self, mount: &Mount, kind: Kind) {

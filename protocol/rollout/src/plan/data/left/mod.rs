@@ -34,6 +34,8 @@ enum LossCause {
     OtherPlace,
     /// A new mount covers a part of the old place.
     MountBelow,
+    /// A part of the old place is covered by something that gets no data, such as a read-only mount or a tmpfs.
+    CoverBelow,
     /// The new image declares its volume at another path.
     MovedByImage,
     /// The folder on the node is no longer the same.
@@ -90,6 +92,35 @@ pub fn find<'d>(
             if matters && !loss.stays_in_use(&other_writers) {
                 left.push(loss);
             }
+        }
+        if was_written {
+            left.extend(new_covers(old, before, service));
+        }
+    }
+    left
+}
+
+/// Returns the parts of a place that a `service` still mounts, but now hides below something without data. A file with
+/// settings is meant to hide the one below it.
+fn new_covers<'d>(
+    old: &'d DataUse,
+    before: &ProjectData,
+    service: &'d ServiceMounts<'d>,
+) -> Vec<LeftData<'d>> {
+    let Some(covered) = before.covered_paths.get(&old.service) else { return Vec::new() };
+
+    let mut left = Vec::new();
+    for cover in &service.covers {
+        let was_written =
+            before.uses.iter().any(|one| one.service == old.service && one.target == cover.target);
+        let is_new = !was_written && !covered.targets.contains(&cover.target);
+        let lies_on_old = service.continues(old)
+            && service.place_below(cover).is_some_and(|below| below.target == old.target);
+        let hides_data = !is_part_of(cover, old) && !is_named_like_configuration(&cover.target);
+
+        if is_new && lies_on_old && hides_data {
+            let cause = LossCause::CoverBelow;
+            left.push(LeftData { service, path: &cover.target, old, new: None, cause });
         }
     }
     left
@@ -257,11 +288,16 @@ impl<'d> LeftData<'d> {
 
     /// Whether a new mount covers only a path at which the client has found nothing.
     pub fn hides_nothing(&self, facts: &DataFacts) -> bool {
+        matches!(self.cause, LossCause::MountBelow | LossCause::CoverBelow)
+            && self.lies_over_any(&facts.empty_paths)
+    }
+
+    /// Whether the path stands for one of these paths of a node within the old place.
+    fn lies_over_any(&self, paths: &[String]) -> bool {
         let Ok(inner) = Path::new(self.path).strip_prefix(&self.old.target) else { return false };
         let covered = Path::new(&self.old.location).join(inner);
 
-        self.cause == LossCause::MountBelow
-            && facts.empty_paths.iter().any(|path| Path::new(path) == covered)
+        paths.iter().any(|path| Path::new(path) == covered)
     }
 
     /// Names the place that has the data.
@@ -302,7 +338,11 @@ impl<'d> LeftData<'d> {
         let is_reset =
             facts.resets_mounts && matches!(self.old.kind(), Kind::NodePath | Kind::SentFolder);
         let is_asked_for = is_reset || facts.leaving_services.contains(&finding.subject);
-        let is_harm = !is_asked_for && !self.is_configuration() && !self.is_empty(facts);
+        // Most read-only mounts and tmpfs lie over nothing, and no data goes into them. So only proof makes them a harm.
+        let is_unproven =
+            self.cause == LossCause::CoverBelow && !self.lies_over_any(&facts.filled_paths);
+        let is_harmless = is_unproven || self.is_configuration() || self.is_empty(facts);
+        let is_harm = !is_asked_for && !is_harmless;
         if is_harm { finding.as_harm() } else { finding }
     }
 
@@ -338,6 +378,9 @@ impl<'d> LeftData<'d> {
             LossCause::MountBelow => format!(
                 "{path} has a new mount, and what was written there stays behind in {place}"
             ),
+            LossCause::CoverBelow => {
+                format!("{path} has a new mount, which hides any files at that path in {place}")
+            }
             LossCause::MovedByImage => {
                 let has_earlier_data =
                     self.new.is_some_and(|new| cluster.bound_volumes.contains_key(&new.location));
@@ -367,7 +410,9 @@ impl<'d> LeftData<'d> {
         let DataUse { location, target, .. } = self.old;
 
         match self.cause {
-            LossCause::MountBelow => "to use that data, remove the new mount".to_owned(),
+            LossCause::MountBelow | LossCause::CoverBelow => {
+                "to use that data, remove the new mount".to_owned()
+            }
             LossCause::MovedByImage => {
                 "to use that data, deploy the earlier image, and follow its steps for an upgrade"
                     .to_owned()

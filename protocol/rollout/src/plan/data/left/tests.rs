@@ -2,7 +2,7 @@
 
 use protocol::{
     anonymous_volume::name_in_files,
-    wire::{ContainerSpec, Mount, Service, ServiceSpec, task_spec::Runtime},
+    wire::{ContainerSpec, Mount, Service, ServiceSpec, mount::Type, task_spec::Runtime},
 };
 
 use super::{super::left_without_record, *};
@@ -101,10 +101,45 @@ fn service_with_another_image_is_no_heir_at_a_common_path() {
     }
 }
 
+/// Returns the findings for a service with the folder `/srv` at `/data`, which gets a further mount.
+fn findings_with(mount: &Mount, is_deployed: bool, facts: &DataFacts) -> Vec<Finding> {
+    let mut plain = service("db", &[("/srv", "/data")]);
+    plain.container_mut().unwrap().mounts[0].set_type(Type::Bind);
+    let mut wanted = plain.clone();
+    wanted.container_mut().unwrap().mounts.push(mount.clone());
+
+    let spec = Some(if is_deployed { wanted.clone() } else { plain });
+    let running = Running::from([("shop_db".to_owned(), Service { spec, ..Default::default() })]);
+    left_without_record(&[&wanted], &[], facts, &running)
+}
+
+fn tmpfs(target: &str) -> Mount {
+    Mount { r#type: Type::Tmpfs.into(), target: target.into(), ..Default::default() }
+}
+
+#[test]
+fn new_mount_without_data_is_named_and_is_a_harm_over_files() {
+    let read_only = Mount { readonly: true, ..Mount::of_project_volume("shop", "seed", "/data/a") };
+    let with_files = DataFacts { filled_paths: vec!["/srv/a".into()], ..Default::default() };
+
+    for mount in [read_only, tmpfs("/data/a")] {
+        assert!(findings_with(&mount, false, &with_files)[0].is_harm);
+        assert!(!findings_with(&mount, false, &DataFacts::default())[0].is_harm);
+    }
+}
+
+#[test]
+fn deployed_mount_and_file_with_settings_hide_no_data() {
+    let facts = DataFacts::default();
+
+    assert!(findings_with(&tmpfs("/data/a"), true, &facts).is_empty());
+    assert!(findings_with(&tmpfs("/data/app.conf"), false, &facts).is_empty());
+}
+
 #[test]
 fn advice_does_not_lead_to_a_folder_that_is_gone() {
     let mut spec = service("db", &[("/shop/data", "/data")]);
-    spec.container_mut().unwrap().mounts[0].set_type(protocol::wire::mount::Type::Bind);
+    spec.container_mut().unwrap().mounts[0].set_type(Type::Bind);
     let deployed = Service { spec: Some(spec), ..Default::default() };
     let running = Running::from([("shop_db".to_owned(), deployed)]);
     let facts = DataFacts { replaced_paths: vec!["/shop/data".into()], ..Default::default() };
