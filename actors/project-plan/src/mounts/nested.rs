@@ -214,7 +214,7 @@ impl MountPlanner<'_> {
 
     /// Returns the nodes with the data of these mounts.
     fn nodes_of_sources(&self, nested: &[Mount]) -> BTreeSet<&str> {
-        let mut nodes = BTreeSet::new();
+        let mut nodes = BTreeSet::<&str>::new();
 
         for inner in nested {
             let volume = volume_of(self.project.stack, self.sources.key(inner));

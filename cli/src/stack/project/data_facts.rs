@@ -10,7 +10,7 @@ use compose::{Stack, is_empty_folder};
 use protocol::{
     local_volume::is_system_path,
     swarm::{DataFacts, FoundPath, MountPlace, ProjectData, ProjectOrigin},
-    wire::{Service, Task},
+    wire::{ContainerSpec, Mount, Service, Task},
 };
 use rollout::plan::data::file_targets;
 use swarm_client::{Client, Error, object::task::is_running};
@@ -75,7 +75,8 @@ impl LocalData {
             let Some(service) = service else { continue };
             let Some(container) = service.spec.container() else { continue };
 
-            let mounted = container.mounts.iter().map(|mount| mount.target.as_str());
+            let covering = container.mounts.iter().filter(|mount| !repeats_files(container, mount));
+            let mounted = covering.map(|mount| mount.target.as_str());
             for target in mounted.chain(file_targets(&service.spec)) {
                 if let Ok(inner) = Path::new(target).strip_prefix(&outer.target)
                     && !inner.as_os_str().is_empty()
@@ -202,6 +203,14 @@ impl LocalData {
             ..Default::default()
         }
     }
+}
+
+/// Whether a mount has the same source that an outer one has at its path, as `./conf:/app/conf:ro` below `.:/app`.
+fn repeats_files(container: &ContainerSpec, mount: &Mount) -> bool {
+    container.mounts.iter().filter(|outer| outer.target != mount.target).any(|outer| {
+        let inner = Path::new(&mount.target).strip_prefix(&outer.target);
+        inner.is_ok_and(|inner| Path::new(&outer.source).join(inner) == Path::new(&mount.source))
+    })
 }
 
 /// Whether two paths lead to the same folder or file. A recorded path may have become a link since it was deployed.

@@ -122,7 +122,7 @@ fn writer_that_is_tied_to_another_node_than_moved_data_gets_a_warning() {
 
 #[test]
 fn deployed_writer_of_the_project_folder_gets_no_further_mount() {
-    let mount = super::Mount { target: "/p".into(), ..Default::default() };
+    let mount = Mount { target: "/p".into(), ..Default::default() };
     let mut cluster = Cluster { earlier_mount: Some(mount), ..Cluster::default() };
     cluster.record.places.insert("./".into(), MountPlace::default());
 
