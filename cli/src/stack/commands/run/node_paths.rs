@@ -7,10 +7,14 @@ use std::{
 
 use protocol::{
     finding::{Finding, FindingCode},
+    local_volume::is_system_path,
     swarm::MountPlace,
     wire::Mount,
 };
 use swarm_client::{Client, Error};
+
+/// The usual place for results. It stays a folder of this machine even if a service mounts it on another node.
+const TEMPORARY_FOLDER: &str = "/tmp";
 
 /// The folder from which the user starts a run.
 #[derive(Clone, Copy)]
@@ -51,7 +55,9 @@ impl<'p> NodePaths<'p> {
     /// Fails if they need several nodes, because one of them would then be empty.
     pub(super) fn other_node(&self, mounts: &[&Mount]) -> Result<Option<&'p str>, Error> {
         let mut nodes = BTreeSet::new();
-        for mount in mounts {
+
+        // Every node has its own socket of Docker and its own devices, so these fit wherever the run goes.
+        for mount in mounts.iter().filter(|mount| !is_system_path(&mount.source)) {
             let with_data = self.nodes_with_data(Path::new(&mount.source));
             if with_data.is_empty() {
                 nodes.extend(self.local_node);
@@ -73,13 +79,14 @@ impl<'p> NodePaths<'p> {
 
     /// Returns the node of the innermost data folder around a path, or else those of the data inside it.
     fn nodes_with_data(&self, path: &Path) -> BTreeSet<&'p str> {
-        if self.folder.makes_local(path) {
+        if self.folder.makes_local(path) || path == Path::new(TEMPORARY_FOLDER) {
             return BTreeSet::new();
         }
 
         // A service on several nodes has a path of its own on each, and so its place has no node.
         let is_on_node = |place: &&MountPlace| !place.node_id.is_empty() && !place.path.is_empty();
-        let on_nodes = Vec::from_iter(self.places.values().filter(is_on_node));
+        let is_data = |place: &&MountPlace| place.path != TEMPORARY_FOLDER;
+        let on_nodes = Vec::from_iter(self.places.values().filter(is_on_node).filter(is_data));
         let around = on_nodes.iter().copied().filter(|place| path.starts_with(&place.path));
 
         if let Some(outer) = around.max_by_key(|place| place.path.len()) {
@@ -97,7 +104,7 @@ impl<'p> NodePaths<'p> {
 /// Tells the user that a run does not get a path from this machine.
 pub(super) fn on_node_of_data(mount: &Mount) -> Finding {
     FindingCode::MountElsewhere.general(format!(
-        "{} has data of the project on another machine, so the run mounts it there",
+        "the run gets {} from the node with the project's data, and not from this machine",
         mount.source
     ))
 }
@@ -108,9 +115,12 @@ mod tests {
 
     /// Returns the node for a run on `n1` with these sources, if the project has data on `n2`.
     fn node_for(sources: &[&str]) -> Result<Option<String>, Error> {
-        let place =
-            MountPlace { node_id: "n2".into(), path: "/srv/x/db".into(), ..Default::default() };
-        let places = BTreeMap::from([("/srv/x/db".to_owned(), place)]);
+        let on_n2 = |path: &str| {
+            let place =
+                MountPlace { node_id: "n2".into(), path: path.into(), ..Default::default() };
+            (path.to_owned(), place)
+        };
+        let places = BTreeMap::from(["/srv/x/db", "/tmp", "/tmp/cache"].map(on_n2));
         let paths = NodePaths {
             places: &places,
             folder: UserFolder::Project(Path::new("/srv/shop")),
@@ -134,6 +144,19 @@ mod tests {
         for source in ["/srv/x/db2", "/srv/shop", "/srv", "/"] {
             assert_eq!(node_for(&[source]).unwrap(), None, "{source}");
         }
+    }
+
+    #[test]
+    fn temporary_folder_stays_here_although_a_service_mounts_it_elsewhere() {
+        for source in ["/tmp", "/tmp/out"] {
+            assert_eq!(node_for(&[source]).unwrap(), None, "{source}");
+        }
+    }
+
+    #[test]
+    fn system_path_goes_with_the_other_paths() {
+        assert_eq!(node_for(&["/etc/localtime"]).unwrap(), None);
+        assert_eq!(node_for(&["/etc/localtime", "/srv/x/db"]).unwrap().as_deref(), Some("n2"));
     }
 
     #[test]
