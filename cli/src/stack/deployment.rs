@@ -275,11 +275,12 @@ impl<'d> Deployment<'d> {
     }
 
     /// Checks the stack and writes the objects that its services refer to, but no service. Returns their specs.
-    /// `recorded` has the places that the project knows.
+    /// Also stores the places of the mounts at `written_targets`, unless they are among the `recorded` ones.
     pub(super) async fn stage(
         mut self,
         client: &mut Client,
         recorded: &BTreeMap<String, MountPlace>,
+        written_targets: &[String],
     ) -> Result<Vec<ServiceSpec>, Error> {
         let mut plan = self.checked_plan(client).await?;
         if !self.flags.manner.dry_run {
@@ -290,7 +291,7 @@ impl<'d> Deployment<'d> {
         let placed = specs.iter().filter_map(ServiceSpec::places).flat_map(|places| &places.mounts);
         for mount in placed {
             let has_new_place = !mount.place_id.is_empty() && !recorded.contains_key(&mount.key);
-            if has_new_place && self.flags.written_by_run.contains(&mount.target) {
+            if has_new_place && written_targets.contains(&mount.target) {
                 self.request.keys_of_run.push(mount.key.clone());
             }
         }

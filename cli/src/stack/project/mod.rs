@@ -51,7 +51,7 @@ pub(super) use self::{
     image_volumes::ImageVolumes,
     origin::{file_key, is_last_checkout},
     pulled::PulledServices,
-    run_checkout::check_run_checkout,
+    run_checkout::{check_run_checkout, targets_to_record},
 };
 use super::{
     objects,

@@ -31,6 +31,22 @@ pub(in crate::stack) fn check_run_checkout(
     accept::check(&harms, &options.acceptance.harms.codes)
 }
 
+/// Returns the paths in the container whose new places a run from the folder of `stack` records.
+pub(in crate::stack) fn targets_to_record<'o>(
+    stack: &Stack,
+    stored: &GetStackResponse,
+    options: &'o DeployOptions,
+) -> &'o [String] {
+    let role = stack.project_folder.as_ref().map(|folder| role_of(folder, stored));
+    if role.is_some_and(|role| chooses_places(&role)) { &options.written_by_run } else { &[] }
+}
+
+/// Whether later deployments use the new data folders of a run. Those of a clone beside the deployed folder hold test
+/// data, and are deleted with the clone.
+fn chooses_places(role: &CheckoutRole) -> bool {
+    !matches!(role, CheckoutRole::BesideLast(_))
+}
+
 /// Returns what a folder is to the `stored` project.
 pub(super) fn role_of(folder: &Path, stored: &GetStackResponse) -> CheckoutRole {
     let last = stored.data.as_ref().and_then(|record| record.origin.as_ref());
@@ -59,6 +75,13 @@ mod tests {
     use std::{fs, os::unix::fs::symlink};
 
     use super::*;
+
+    #[test]
+    fn clone_beside_the_deployed_folder_chooses_no_places() {
+        assert!(!chooses_places(&CheckoutRole::BesideLast("/srv/shop".into())));
+        assert!(chooses_places(&CheckoutRole::Last));
+        assert!(chooses_places(&CheckoutRole::Remote));
+    }
 
     #[test]
     fn only_the_target_of_the_recorded_path_is_the_next_release() {
