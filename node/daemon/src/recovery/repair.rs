@@ -194,12 +194,11 @@ fn describe_loss(damage: Option<&LogDamage>, view: &View) -> Vec<String> {
     let times = view.objects().filter_map(|object| object.meta().updated_at);
     let seconds = times.map(|time| time.seconds).max().unwrap_or_default();
     let last_write = Timestamp { seconds, nanos: 0 };
+    let contents =
+        format!("{} objects, and the changes until {last_write}", view.objects().count());
 
     let Some(damage) = damage else {
-        let count = view.objects().count();
-        return vec![format!(
-            "The copy has {count} objects, and the changes until {last_write}. Any later ones are lost."
-        )];
+        return vec![format!("The copy has {contents}. Any later ones are lost.")];
     };
 
     let loss = match damage.lost_entry_count {
@@ -207,13 +206,7 @@ fn describe_loss(damage: Option<&LogDamage>, view: &View) -> Vec<String> {
         count => format!("The later entries are lost, at least {count} of them"),
     };
 
-    vec![
-        format!("{}.", damage.error),
-        format!(
-            "The intact part has {} objects, and the changes until {last_write}. {loss}.",
-            view.objects().count()
-        ),
-    ]
+    vec![format!("{}.", damage.error), format!("The intact part has {contents}. {loss}.")]
 }
 
 fn next_steps(kept: &Path) -> Vec<String> {
