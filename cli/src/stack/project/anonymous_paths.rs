@@ -6,7 +6,7 @@ use compose::Stack;
 use protocol::{
     cluster_image,
     finding::{Finding, FindingCode},
-    swarm::{GetStackResponse, ImagePaths, PrepareRequest, ProjectData, ProjectFacts, UsedPlace},
+    swarm::{GetStackResponse, ImagePaths, ProjectData, ProjectFacts},
     wire::{Service, ServiceSpec},
 };
 use rollout::{
@@ -19,7 +19,7 @@ use swarm_client::{
     object::{service::name, task::image},
 };
 
-use super::local_engine;
+use super::{PreparedProject, local_engine};
 use crate::{
     accept,
     new_images::{self, PullManner, SearchedImage},
@@ -80,24 +80,13 @@ impl<'p> AnonymousPaths<'p> {
         }
     }
 
-    /// Drops the volumes of Docker Compose that `up -V` replaces from the answers in a `request`, and returns the others.
-    pub(super) fn keep_wanted_compose_volumes(
-        &self,
-        request: Option<&mut PrepareRequest>,
-    ) -> Vec<UsedPlace> {
-        let answers = request.and_then(|request| request.answers.as_mut());
-        let Some(found) = answers.and_then(|answers| answers.found.as_mut()) else {
-            return Vec::new();
-        };
+    /// Lets the services take over the volumes of Docker Compose where that is safe. A preview owns only new volumes.
+    pub(super) fn take_over_from_compose(&mut self, prepared: &PreparedProject) {
+        let answers = prepared.request.as_ref().and_then(|request| request.answers.as_ref());
+        let is_preview = prepared.facts.data.as_ref().is_some_and(|data| data.is_disposable);
 
-        found.compose_volumes.retain(|volume| !self.options.renewed.contains(&volume.service));
-        found.compose_volumes.clone()
-    }
-
-    /// Lets the services take over these `volumes` of Docker Compose where that is safe. A preview owns only new volumes.
-    pub(super) fn take_over_from_compose(&mut self, volumes: &[UsedPlace], facts: &ProjectFacts) {
-        if !facts.data.as_ref().is_some_and(|data| data.is_disposable) {
-            take_over(&mut self.record, &self.written, volumes);
+        if !is_preview && let Some(found) = answers.and_then(|answers| answers.found.as_ref()) {
+            take_over(&mut self.record, &self.written, &found.compose_volumes);
         }
     }
 

@@ -199,6 +199,7 @@ impl LocalData {
             // `swarmctl run` does not change which folder the project counts as deployed from.
             keeps_origin: options.is_for_run,
             is_named_by_caller,
+            is_dry_run: options.manner.dry_run,
             external_volumes: stack.external_volumes.keys().cloned().collect(),
             ..Default::default()
         }

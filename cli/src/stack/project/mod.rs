@@ -123,8 +123,7 @@ pub(super) async fn prepare(
     let mut prepared =
         Box::pin(prepare_project(client, stack, running, stored, options, findings)).await?;
 
-    let of_compose = anonymous.keep_wanted_compose_volumes(prepared.request.as_deref_mut());
-    anonymous.take_over_from_compose(&of_compose, &prepared.facts);
+    anonymous.take_over_from_compose(&prepared);
 
     let known_volumes = anonymous.assign(&no_images_yet);
     let images = Box::pin(anonymous.images(client, stack, &prepared.facts, &known_volumes)).await?;
@@ -136,7 +135,6 @@ pub(super) async fn prepare(
         needed_volumes.apply(stack, findings);
         prepared =
             Box::pin(prepare_project(client, stack, running, stored, options, findings)).await?;
-        anonymous.keep_wanted_compose_volumes(prepared.request.as_deref_mut());
     }
 
     // The leader judges by these too whether an image takes volumes away.
@@ -182,6 +180,12 @@ async fn prepare_project(
     // Plan how each mounted path reaches its service: directly, as a secret, or as a folder that is sent.
     let mut request = preparation::request(stack, &local, stored, options);
     let plan = Box::pin(preparation::apply(client, stack, &mut request, findings)).await?;
+    if let Some(found) = request.answers.as_mut().and_then(|answers| answers.found.as_mut()) {
+        // `up -V` asks for empty volumes in place of those of Compose.
+        found.compose_volumes.retain(|volume| !options.renewed.contains(&volume.service));
+        origin::resolve_compose_folders(&mut found.compose_volumes);
+    }
+
     external_volumes::check(client, stack, findings).await?;
     sent::add_secrets(stack, &plan, findings)?;
     Box::pin(sent::warn_of_kept_files(client, stack, &plan, findings)).await?;

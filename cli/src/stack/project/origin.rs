@@ -2,7 +2,7 @@
 
 use std::{os::unix::fs::MetadataExt, path::Path, process::Command, time::UNIX_EPOCH};
 
-use protocol::swarm::ProjectOrigin;
+use protocol::swarm::{ProjectOrigin, UsedPlace};
 use ring::digest::{SHA256, digest};
 
 use crate::pipeline;
@@ -15,6 +15,16 @@ pub(super) fn of_folder(folder: &Path) -> ProjectOrigin {
         folder: folder.display().to_string(),
         folder_identity: identity(&folder).unwrap_or_default(),
         remote_hash: remote(&folder).map(hash).unwrap_or_default().into(),
+    }
+}
+
+/// Resolves the links in the folders from which Docker Compose has created these `volumes`. Compose records a folder as
+/// the shell names it, so the project's own folder could otherwise count as that of a namesake.
+pub(super) fn resolve_compose_folders(volumes: &mut [UsedPlace]) {
+    for origin in volumes.iter_mut().filter_map(|volume| volume.origin.as_mut()) {
+        if let Ok(resolved) = Path::new(&origin.folder).canonicalize() {
+            origin.folder = resolved.display().to_string();
+        }
     }
 }
 
@@ -168,5 +178,18 @@ mod tests {
             assert_eq!(repository_name(url).as_deref(), Some("acme/shop"), "{url}");
         }
         assert_eq!(repository_name("/srv/shop"), None);
+    }
+
+    #[test]
+    fn folder_of_compose_is_recognised_through_a_link() {
+        let parent = tempfile::tempdir().unwrap();
+        let link = parent.path().join("shop");
+        std::os::unix::fs::symlink(parent.path(), &link).unwrap();
+
+        let origin = ProjectOrigin { folder: link.display().to_string(), ..Default::default() };
+        let mut volumes = [UsedPlace { origin: Some(origin), ..Default::default() }];
+        resolve_compose_folders(&mut volumes);
+
+        assert_eq!(volumes[0].origin.as_ref().unwrap().folder, of_folder(&link).folder);
     }
 }

@@ -42,7 +42,10 @@ impl FoundUses<'_> {
 
         let finding =
             FindingCode::DataLeftBehind.of_service(service, statement).with_remedy(remedy);
-        plan.findings.push(if self.may_leave_data(service) { finding } else { finding.as_harm() });
+
+        // A move from Compose begins with a dry run, and its `docker compose down` then gives these volumes up.
+        let is_only_warned = self.facts.is_dry_run || self.may_leave_data(service);
+        plan.findings.push(if is_only_warned { finding } else { finding.as_harm() });
     }
 }
 

@@ -251,6 +251,14 @@ fn service_starts_without_its_volume_of_compose_only_if_the_data_is_left() {
 }
 
 #[test]
+fn dry_run_only_warns_of_a_volume_of_compose() {
+    let facts = DataFacts { is_dry_run: true, ..facts_with_volume_of_compose(&"a".repeat(64)) };
+
+    assert!(!is_refused(&facts));
+    assert!(!plan(&facts).findings.is_empty());
+}
+
+#[test]
 fn service_that_mounts_its_volume_of_compose_needs_no_flag() {
     let name = "a".repeat(64);
     let facts = facts_with_volume_of_compose(&name);
