@@ -148,7 +148,7 @@ fn follow_places(spec: &mut ServiceSpec, project: &str, record: &ProjectRecord) 
         }
     }
 
-    // The pin may have changed meanwhile.
+    // Store only the new keys, because `follow_node` may have moved the pin.
     let present = spec.places().cloned().unwrap_or_default();
     spec.set_places(ServicePlaces { mounts: places.mounts, ..present });
 }

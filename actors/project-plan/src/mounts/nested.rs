@@ -90,8 +90,8 @@ impl MountPlanner<'_> {
         }
     }
 
-    /// Whether a service has had `outer` without `inner`. The mount would then replace its containers, and hide what they have
-    /// written there. A new service may be a renamed one, so it does as the others with a mount at that path.
+    /// Whether a service has had `outer` without `inner`. Adding `inner` would then replace its containers, and hide what they
+    /// have written there. A new service may be a renamed one, so for it any service with a mount at the target of `outer` counts.
     fn has_run_without(&self, service: &str, outer: &Mount, inner: &Mount) -> bool {
         if !self.cluster.record.places.contains_key(self.sources.key(outer)) {
             return false;

@@ -56,16 +56,9 @@ pub fn find<'d>(
         )
     };
 
-    // The plan adds such a mount for as long as another service names its source, so the next deployment may drop it.
-    let is_inside_folder = |inner: &DataUse| {
-        before.uses.iter().any(|outer| {
-            let is_folder = matches!(outer.kind(), Kind::NodePath | Kind::SentFolder);
-            is_folder && outer.service == inner.service && is_below(&inner.target, &outer.target)
-        })
-    };
     let goes_on_writing = |one: &DataUse| match by_name.get(one.service.as_str()) {
         Some(service) => service.written.iter().any(|own| is_same_place(own, one)),
-        None => staying.contains(&one.service) && !is_inside_folder(one),
+        None => staying.contains(&one.service) && !may_be_added_by_plan(one, before),
     };
 
     let mut left = Vec::new();
@@ -98,6 +91,17 @@ pub fn find<'d>(
         }
     }
     left
+}
+
+/// Whether a use is the volume of a project folder below another folder of its service, as `./data` below `.:/app`. The plan
+/// adds such a mount only while another service names its source, so it does not keep the data in use.
+fn may_be_added_by_plan(inner: &DataUse, record: &ProjectData) -> bool {
+    let is_folder_around = |outer: &DataUse| {
+        let is_folder = matches!(outer.kind(), Kind::NodePath | Kind::SentFolder);
+        is_folder && outer.service == inner.service && is_below(&inner.target, &outer.target)
+    };
+
+    inner.kind() == Kind::SentFolder && record.uses.iter().any(is_folder_around)
 }
 
 /// Returns the parts of a place that a `service` still mounts, but now hides below something without data. A file with

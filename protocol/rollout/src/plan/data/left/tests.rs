@@ -65,6 +65,22 @@ fn service_may_drop_data_that_another_one_goes_on_writing() {
 }
 
 #[test]
+fn named_volume_below_a_folder_of_a_staying_service_stays_in_use() {
+    let mut web = service("web", &[("/shop", "/app"), ("uploads", "/app/uploads")]);
+    web.container_mut().unwrap().mounts[0].set_type(Type::Bind);
+    let worker = service("worker", &[("uploads", "/uploads")]);
+
+    let mut running = Running::new();
+    for spec in [web, worker] {
+        running.insert(spec.name().to_owned(), Service { spec: Some(spec), ..Default::default() });
+    }
+
+    let wanted = service("worker", &[]);
+    let staying = ["shop_web".to_owned()];
+    assert!(left_without_record(&[&wanted], &staying, &DataFacts::default(), &running).is_empty());
+}
+
+#[test]
 fn only_the_owner_of_an_anonymous_volume_loses_it_to_another_mount() {
     let volume = name_in_files("shop", "db", "/data");
     let database = service("db", &[(volume.as_str(), "/data")]);
