@@ -113,6 +113,6 @@ mod tests {
     /// Release 0.6 has accepted and stored this spelling.
     #[test]
     fn stored_subnet_may_have_a_leading_zero() {
-        assert_eq!(parse_address("10.01.0.0/16"), Some(0x0a01_0000));
+        assert_eq!(parse_address("10.01.0.0/16"), Some(number([10, 1, 0, 0].into())));
     }
 }
