@@ -119,6 +119,8 @@ impl MountPlanner<'_> {
         spec: &mut ServiceSpec,
         home: Option<&str>,
     ) -> Result<(), String> {
+        // The decisions need all mounts with the sources of the files, which `spec` loses one by one.
+        let written = spec.clone();
         let mut placed = Vec::new();
 
         for mount in mem::take(&mut container(spec).mounts) {
@@ -129,7 +131,8 @@ impl MountPlanner<'_> {
                     key,
                     ..Default::default()
                 });
-                self.add_bind_mount(mount, spec, home)?;
+                let replacement = self.replacement(&mount, &written, home)?;
+                self.add_bind_mount(mount, replacement, spec, home)?;
             } else {
                 container(spec).mounts.push(mount);
             }
@@ -189,10 +192,10 @@ impl MountPlanner<'_> {
     fn add_bind_mount(
         &mut self,
         mount: Mount,
+        replacement: Replacement,
         spec: &mut ServiceSpec,
         home: Option<&str>,
     ) -> Result<(), String> {
-        let replacement = self.replacement(&mount, spec, home)?;
         if let Replacement::Path(place) | Replacement::Volume(place) = &replacement
             && self.sources.is_writable(&mount)
         {

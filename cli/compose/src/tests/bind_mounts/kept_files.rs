@@ -90,3 +90,22 @@ fn missing_folder_around_live_data_is_sent_unless_that_would_replace_a_container
     deployed.earlier_mount.as_mut().unwrap().target = "/data/db".into();
     assert_eq!(sent_targets(deployed), Vec::<String>::new());
 }
+
+#[test]
+fn empty_folder_is_kept_beside_data_that_stays_in_another_checkout() {
+    let keys = "volumes: [./data:/data, ./dir:/a:ro]";
+    let first = checkout(keys);
+    let second = checkout(keys);
+    let mut cluster = Cluster { is_removed: true, ..Cluster::default() };
+    let sources_from = |cluster: &mut Cluster, folder: &TempDir| {
+        fs::create_dir_all(folder.path().join("data")).unwrap();
+        let stack = cluster.plan(folder.path(), N1).unwrap().stack;
+
+        Vec::from_iter(stack.services[0].spec.bind_mounts().map(|mount| mount.source.clone()))
+    };
+
+    let deployed = sources_from(&mut cluster, &first);
+    cluster.missing_paths.nodes.insert(deployed[1].clone(), Nodes::default());
+
+    assert_eq!(sources_from(&mut cluster, &second), deployed);
+}
