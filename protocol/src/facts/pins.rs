@@ -20,6 +20,11 @@ impl ServiceSpec {
         self.record_pin(node_id);
     }
 
+    /// Adds a constraint to one node that counts as the user's own.
+    pub fn require_node(&mut self, node_id: &str) {
+        self.constraints_mut().push(pin_to(node_id));
+    }
+
     /// Gives the generated pin another node, if there is such a pin.
     pub fn move_pin(&mut self, node_id: &str) {
         if let Some(position) = self.position_of_pin() {

@@ -180,8 +180,7 @@ impl PlannedPaths {
             && let Some(service) =
                 stack.services.iter_mut().find(|service| service.spec.name() == name)
         {
-            let task = service.spec.task.get_or_insert_default();
-            task.placement.get_or_insert_default().constraints.push(format!("node.id=={node_id}"));
+            service.spec.require_node(node_id);
         }
 
         for (source, written) in &self.relative_sources {
