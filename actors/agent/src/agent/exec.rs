@@ -1,4 +1,4 @@
-//! Runs the commands that a manager asks for in this node's tasks, while a session is open, and
+//! Runs the commands that a manager asks for in this node's tasks, and
 //! answers its questions about local volumes, usage and the proxy.
 
 use std::{
@@ -18,7 +18,10 @@ use protocol::{
     },
 };
 use tokio::{
-    sync::mpsc::{self, error::TrySendError},
+    sync::{
+        mpsc::{self, error::TrySendError},
+        oneshot,
+    },
     time::sleep,
 };
 
@@ -39,16 +42,18 @@ pub(super) const MESSAGES_MAX: usize = 4;
 /// The delay before a manager that has failed to send offers is asked again.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Serves the exec sessions of a manager. The session of the agent runs this future; when it is
-/// dropped, the commands are killed.
+/// Serves the exec sessions that a manager offers before `session_end`, and returns after the last one. When this
+/// future is dropped, the commands are killed.
 pub(super) async fn follow_execs(
     manager: Arc<dyn Manager>,
     tasks: TaskControllers,
     node: NodeFacilities,
     usage: SharedUsage,
+    session_end: oneshot::Receiver<()>,
 ) {
     let serve = |offer| serve(offer, &*manager, &tasks, &node, &usage);
-    offers(&*manager).for_each_concurrent(SESSIONS_MAX + QUESTIONS_MAX, serve).await;
+    let accepted = offers(&*manager).take_until(session_end);
+    accepted.for_each_concurrent(SESSIONS_MAX + QUESTIONS_MAX, serve).await;
 }
 
 /// Returns the offers of a manager, across interruptions. They end if it has no exec.

@@ -53,7 +53,7 @@ pub(super) enum Command {
     OpenAssignments(String),
     /// Publishes the logs that the manager asks for, until the session ends.
     FollowLogs,
-    /// Runs the commands that the manager asks for, until the session ends.
+    /// Accepts the commands that the manager asks for, until the session ends.
     FollowExecs,
     /// Receives the routes of published ports, until the session ends.
     FollowRoutes,
@@ -63,7 +63,7 @@ pub(super) enum Command {
     Apply(wire::AssignmentsMessage),
     /// Drops everything that belongs to the session.
     Close,
-    /// Like `Close`, but does not lower the weight of the manager.
+    /// Like `Close`, but does not lower the weight of the manager, and lets running commands finish.
     Release,
     /// Starts the next session after a random delay below this limit.
     BeginAfter(Duration),

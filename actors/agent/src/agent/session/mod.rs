@@ -1,13 +1,19 @@
 //! The session: registers this node with a manager, keeps the session valid, and opens a new one
 //! when any part of it fails. `logic.rs` decides when to do what.
 
+mod execs;
 mod handle;
 mod logic;
 #[cfg(test)]
 mod tests;
 mod updates;
 
-use std::{collections::VecDeque, future::Future, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
 
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, fut::wrap_future};
 use actors_runtime::{supervised, supervision::Incarnation};
@@ -15,14 +21,13 @@ use futures_util::{FutureExt, StreamExt, future::join};
 use protocol::wire;
 use rand::{RngExt, rngs::StdRng};
 use tokio::{
-    sync::watch,
+    sync::{oneshot, watch},
     time::{sleep, timeout},
 };
 
 use super::{
     AgentContext, ApplyAssignments, AwaitRestored, Registered, RemoveTasks,
     abort_on_drop::AbortOnDrop,
-    exec::follow_execs,
     heartbeats::{RESPONSE_TIMEOUT, send_heartbeats},
     logs::follow_subscriptions,
     networks::follow_networks,
@@ -58,6 +63,8 @@ pub(super) struct Session {
     /// Whether the executor has described the node at least once.
     is_described: bool,
     open: Option<ActiveSession>,
+    /// Serves exec sessions, by the number of the session that has accepted them. Dropping one kills its commands.
+    execs: BTreeMap<u64, AbortOnDrop>,
 }
 
 supervised!(Session, mailbox = 64);
@@ -76,8 +83,8 @@ struct ActiveSession {
     describing: Option<AbortOnDrop>,
     /// Reads log subscriptions, and ends them when it is dropped.
     subscribing: Option<AbortOnDrop>,
-    /// Serves exec sessions, and kills their commands when it is dropped.
-    executing: Option<AbortOnDrop>,
+    /// Ends the offers of exec sessions when it is dropped.
+    accepting_execs: Option<oneshot::Sender<()>>,
     /// Reads the routes of published ports.
     routing: Option<AbortOnDrop>,
     /// Reads the overlay networks, and sends reports about them.
@@ -101,6 +108,7 @@ impl Session {
             preparing: None,
             is_described: false,
             open: None,
+            execs: BTreeMap::new(),
         }
     }
 }
@@ -210,18 +218,14 @@ impl Session {
                 let work = AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {});
                 self.active().subscribing = Some(work);
             }
-            Command::FollowExecs => {
-                let tasks = self.shared.controllers.clone();
-                let node = self.shared.dependencies.facilities.clone();
-                let usage = self.shared.usage.clone();
-                let followed = follow_execs(self.active().manager.clone(), tasks, node, usage);
-                let work = AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {});
-                self.active().executing = Some(work);
-            }
+            Command::FollowExecs => self.serve_execs(ctx),
             Command::FollowRoutes => self.read_routes(ctx),
             Command::FollowNetworks => self.read_networks(ctx),
             Command::Apply(message) => self.apply(message, ctx),
-            Command::Close => self.close(ctx),
+            Command::Close => {
+                self.execs.clear();
+                self.close(ctx);
+            }
             Command::Release => {
                 self.active().manager.release();
                 self.close(ctx);
@@ -311,7 +315,8 @@ impl Session {
                 let first = next(&mut messages).await?;
                 Ok((manager, messages, first))
             });
-            opened.await.unwrap_or_else(|_| Err(timed_out("session initiation timed out")))
+            let timed_out = || ManagerError::Failed("session initiation timed out".to_owned());
+            opened.await.unwrap_or_else(|_| Err(timed_out()))
         };
         self.preparing =
             Some(AbortOnDrop::spawn(ctx, opened, |session: &mut Self, opened, ctx| match opened {
@@ -326,7 +331,7 @@ impl Session {
                         assignments: None,
                         describing: None,
                         subscribing: None,
-                        executing: None,
+                        accepting_execs: None,
                         routing: None,
                         networking: None,
                         publishing: None,
@@ -490,8 +495,4 @@ impl Session {
 async fn next<T>(messages: &mut ManagerStream<T>) -> Result<T, ManagerError> {
     let ended = || Err(ManagerError::Failed("the manager ended the stream".to_owned()));
     messages.next().await.unwrap_or_else(ended)
-}
-
-fn timed_out(text: &str) -> ManagerError {
-    ManagerError::Failed(text.to_owned())
 }

@@ -253,6 +253,23 @@ fn replaced_certificate_reopens_the_session_within_twenty_seconds() {
 }
 
 #[test]
+fn exec_outlives_a_reopened_session_but_not_a_failed_one() {
+    simulate(async || {
+        let node = Node::default();
+        node.manager.offer_execs();
+        let _tree = node.boot();
+        node.until("attached", |node| node.manager.open_execs() == 1).await;
+
+        node.manager.is_behind();
+        sleep(Duration::from_secs(50)).await;
+        assert_eq!(node.manager.open_execs(), 2, "one of each session");
+
+        node.manager.leave();
+        node.until("ended", |node| node.manager.open_execs() == 0).await;
+    });
+}
+
+#[test]
 fn missing_description_is_requested_every_twenty_seconds() {
     simulate(async || {
         let node = Node::default();

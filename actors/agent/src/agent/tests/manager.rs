@@ -18,6 +18,7 @@ use futures_util::{StreamExt, stream};
 use prost_types::Timestamp;
 use protocol::{
     id::TaskId,
+    swarm::{ExecInput, ExecOffer, ExecOutput},
     wire::{self, TaskState, assignment::Item, assignments_message::Type},
 };
 use tokio::{
@@ -62,6 +63,10 @@ struct Inner {
     published: watch::Sender<Vec<wire::PublishLogsMessage>>,
     /// Whether the manager receives published logs.
     receives_logs: watch::Sender<bool>,
+    /// Whether each session is offered one exec session, whose client sends nothing.
+    offers_execs: AtomicBool,
+    /// The output of each exec session to which the agent has attached.
+    execs: watch::Sender<Vec<mpsc::Receiver<ExecOutput>>>,
 }
 
 impl Default for Scripted {
@@ -82,6 +87,8 @@ impl Default for Scripted {
             subscriptions: watch::Sender::default(),
             published: watch::Sender::default(),
             receives_logs: watch::Sender::new(true),
+            offers_execs: AtomicBool::default(),
+            execs: watch::Sender::default(),
         }))
     }
 }
@@ -176,6 +183,15 @@ impl Scripted {
         self.0.receives_logs.send_replace(receives);
     }
 
+    pub(super) fn offer_execs(&self) {
+        self.0.offers_execs.store(true, Ordering::Relaxed);
+    }
+
+    /// How many exec sessions the agent still serves.
+    pub(super) fn open_execs(&self) -> usize {
+        self.0.execs.borrow().iter().filter(|outputs| !outputs.is_closed()).count()
+    }
+
     fn check(&self) -> Result<(), ManagerError> {
         let reachable = self.0.reachable.load(Ordering::Relaxed);
         if reachable { Ok(()) } else { Err(ManagerError::Failed("unreachable".to_owned())) }
@@ -268,6 +284,18 @@ impl Manager for Scripted {
             let message = messages.wait_for(|all| all.len() > next).await.ok()?[next].clone();
             Some((Ok(message), (messages, next + 1)))
         }))
+    }
+
+    fn listen_execs(&self) -> ManagerStream<ExecOffer> {
+        if !self.0.offers_execs.load(Ordering::Relaxed) {
+            return Box::pin(stream::empty());
+        }
+        Box::pin(stream::iter([Ok(ExecOffer::default())]).chain(stream::pending()))
+    }
+
+    fn attach_exec(&self, outputs: mpsc::Receiver<ExecOutput>) -> ManagerStream<ExecInput> {
+        self.0.execs.send_modify(|execs| execs.push(outputs));
+        Box::pin(stream::pending())
     }
 
     fn publish_logs(
