@@ -6,6 +6,7 @@ use actors_placement::bindings::{MAIN, binding};
 use actors_state::store::View;
 use protocol::{
     objects::Service,
+    restore::is_after_restore,
     wire::{Mount, ServiceSpec, mount::Type},
 };
 
@@ -14,6 +15,13 @@ pub(crate) fn warnings(view: &View, service: &Service) -> Vec<String> {
     let previous = service.previous_spec.as_ref().and_then(|spec| spec.container());
     let Some(previous) = previous else { return Vec::new() };
     let Some(current) = service.spec.container() else { return Vec::new() };
+
+    // An update may repeat a change that restored managers have lost. Undoing it would lead back to outdated data.
+    let advice = if is_after_restore(view.index()) {
+        ""
+    } else {
+        ", so undo that change of the mounts if the data is needed there"
+    };
 
     let mut warnings = Vec::new();
     for old in previous.mounts.iter().filter(|mount| !mount.readonly) {
@@ -28,8 +36,7 @@ pub(crate) fn warnings(view: &View, service: &Service) -> Vec<String> {
 
         if let Some(data) = describe_data(view, old) {
             warnings.push(format!(
-                "since the last update, {} no longer has the data of {data}; nothing was deleted, \
-                 so undo that change of the mounts if the data is needed there",
+                "since the last update, {} no longer has the data of {data}; nothing was deleted{advice}",
                 old.target
             ));
         }

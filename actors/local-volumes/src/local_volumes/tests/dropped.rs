@@ -1,6 +1,10 @@
 //! Tests of the warning about data that an update has taken away.
 
-use protocol::swarm::{PlacedMount, ServicePlaces};
+use prost_types::Timestamp;
+use protocol::{
+    restore::INDEX_GAP,
+    swarm::{PlacedMount, ServicePlaces},
+};
 
 use super::*;
 use crate::local_volumes::logic::dropped;
@@ -48,6 +52,21 @@ fn changed_target_is_reported() {
 #[test]
 fn folder_that_a_volume_replaces_is_reported() {
     assert!(warnings(&["/srv/db:/db"], &["data:/db"]).contains("path /srv/db"));
+}
+
+#[test]
+fn restored_managers_do_not_advise_a_return_to_the_earlier_folder() {
+    let service = Service::from(wire::Service {
+        previous_spec: Some(spec_with(&["/old:/db"])),
+        spec: Some(spec_with(&["/new:/db"])),
+        ..Default::default()
+    });
+    let restored = cluster_bound_to("a").seal(INDEX_GAP, Timestamp::default()).view;
+
+    let warning = dropped::warnings(&restored, &service).concat();
+
+    assert!(warning.ends_with("path /old; nothing was deleted"), "{warning}");
+    assert!(warnings(&["/old:/db"], &["/new:/db"]).contains("undo that change"));
 }
 
 #[test]
