@@ -199,3 +199,22 @@ fn volume_of_a_service_that_the_files_lack_is_deleted_only_on_request() {
 
     assert_eq!(deleted(&request, &project), ["data"]);
 }
+
+#[test]
+fn anonymous_volume_that_was_taken_over_from_compose_is_deleted() {
+    let volume = "a".repeat(64);
+    let mut project = shop_with(&[&volume]);
+    project.services.push(service("shop_web"));
+    project.record.uses.push(DataUse {
+        service: "shop_web".into(),
+        target: "/data".into(),
+        location: volume.clone(),
+        ..Default::default()
+    });
+    let request = down(Scope::WholeProject, &[]);
+    assert_eq!(deleted(&request, &project), Vec::<String>::new());
+
+    project.record.own_volumes.push(volume.clone());
+
+    assert_eq!(deleted(&request, &project), [volume]);
+}

@@ -3,7 +3,7 @@
 use protocol::{
     anonymous_volume::is_in_series,
     finding::{Finding, FindingCode},
-    image_volume::VolumeOwner,
+    image_volume::{VolumeOwner, is_generated_name},
     local_volume::SLOT_SUFFIX,
     remedy::{self, RemedyCommand},
     swarm::{LocalVolume, Project, ProjectService, remove_verb::Scope},
@@ -176,8 +176,12 @@ impl<'p> Ownership<'p> {
     fn returns_to(&self, service: &str, volume: &str) -> bool {
         let record = &self.project.record;
         let mut uses = record.uses.iter().filter(|one| one.service == service);
+
+        // A volume that was taken over from Docker Compose keeps the name that the engine has given it.
+        let is_taken_over = is_generated_name(volume) && self.has_created(volume);
         let is_anonymous = uses.any(|one| {
-            is_in_series(&one.location, volume) && one.has_name_in_files(&self.project.name)
+            is_in_series(&one.location, volume)
+                && (is_taken_over || one.has_name_in_files(&self.project.name))
         });
 
         is_anonymous || record.returns_volume_to(service, volume)
