@@ -183,7 +183,7 @@ impl EngineVolumes {
         examined.map_err(|panic| StorageError(panic.to_string()))
     }
 
-    /// Returns the anonymous volumes that the containers of Docker Compose have in a project, whether or not they run.
+    /// Returns the anonymous volumes and filled folders that the containers of Docker Compose have in a project, whether or not they run.
     pub async fn compose_volumes(&self, project: &str) -> Result<Vec<UsedPlace>, StorageError> {
         if !self.is_available().await? {
             return Ok(Vec::new());
@@ -194,7 +194,13 @@ impl EngineVolumes {
         let containers = read(&self.node.engine, list).await?;
 
         let of_container = |container| compose_volumes::of_container(container, project);
-        Ok(containers.iter().flat_map(of_container).collect())
+        let mut places = Vec::from_iter(containers.iter().flat_map(of_container));
+
+        let with_data = spawn_blocking(move || {
+            places.retain(compose_volumes::may_have_data);
+            places
+        });
+        with_data.await.map_err(|panic| StorageError(panic.to_string()))
     }
 
     /// Returns a folder for temporary copies, on the disk of the state directory.

@@ -182,7 +182,10 @@ async fn prepare_project(
     let plan = Box::pin(preparation::apply(client, stack, &mut request, findings)).await?;
     if let Some(found) = request.answers.as_mut().and_then(|answers| answers.found.as_mut()) {
         // `up -V` asks for empty volumes in place of those of Compose.
-        found.compose_volumes.retain(|volume| !options.renewed.contains(&volume.service));
+        found
+            .compose_volumes
+            .retain(|place| place.is_path() || !options.renewed.contains(&place.service));
+        found.compose_volumes.retain(|place| !origin::is_filled_folder_here(place));
         origin::resolve_compose_folders(&mut found.compose_volumes);
     }
 

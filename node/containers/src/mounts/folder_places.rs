@@ -54,7 +54,7 @@ impl FolderFacts {
 
 /// Whether a folder has a file at any depth. Empty folders do not count, because a clone has them, and so has a folder in which another
 /// task has created its mount. What this daemon may not read belongs to the user of a container, and so counts.
-fn has_files(folder: &Path) -> bool {
+pub(super) fn has_files(folder: &Path) -> bool {
     let may_count = |entry: &DirEntry| may_be_data(entry.file_name(), entry.file_type().is_dir());
     let entries = WalkDir::new(folder).min_depth(1).max_open(OPEN_FOLDERS_MAX);
     let entries = entries.into_iter().filter_entry(may_count);

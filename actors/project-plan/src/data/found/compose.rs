@@ -1,10 +1,10 @@
-//! Stops a deployment that would start a service without the anonymous volumes that it has under Docker Compose. The client
-//! has mounted those that can be taken over.
+//! Stops a deployment that would start a service without the anonymous volumes or folders that it has under Docker Compose.
+//! The client has mounted the volumes that can be taken over.
 
 use std::path::Path;
 
 use protocol::{
-    finding::FindingCode,
+    finding::{Finding, FindingCode},
     swarm::{DataFacts, FoundData, UsedPlace},
     wire::{Mount, ServiceSpec},
 };
@@ -23,7 +23,11 @@ impl FoundUses<'_> {
         let Some(spec) = self.wanted.iter().find(|spec| spec.name() == service) else { return };
 
         let own = found.compose_volumes.iter().filter(|volume| volume.service == service);
-        let (taken, mut missed): (Vec<_>, Vec<_>) = own.partition(|volume| {
+        let (folders, volumes): (Vec<&UsedPlace>, Vec<&UsedPlace>) =
+            own.partition(|place| place.is_path());
+        self.report_compose_folders(plan, spec, folders);
+
+        let (taken, mut missed): (Vec<_>, Vec<_>) = volumes.into_iter().partition(|volume| {
             mount_at(spec, &volume.target).is_some_and(|mount| volume.is_source_of(mount))
         });
         plan.findings.extend(self.data_of_other_origin(service, &taken));
@@ -42,10 +46,41 @@ impl FoundUses<'_> {
 
         let finding =
             FindingCode::DataLeftBehind.of_service(service, statement).with_remedy(remedy);
+        plan.findings.push(self.stop_unless_left(service, finding));
+    }
 
-        // A move from Compose begins with a dry run, and its `docker compose down` then gives these volumes up.
+    /// Names the `folders` of Compose in whose place a service would get a volume with the files of the client.
+    fn report_compose_folders(
+        &self,
+        plan: &mut DataPlan,
+        spec: &ServiceSpec,
+        mut folders: Vec<&UsedPlace>,
+    ) {
+        folders.retain(|folder| {
+            let mount = mount_at(spec, &folder.target);
+            mount.is_some_and(|mount| !mount.readonly && mount.stands_for_project_path())
+        });
+        if folders.is_empty() {
+            return;
+        }
+
+        let statement = format!(
+            "it would start without the folders that it has under Docker Compose: {}",
+            describe(&folders)
+        );
+        let remedy = "to keep them, make that node a manager, and run the first `up` there as root \
+                      in the project folder; if none is needed, run `docker compose down` first";
+
+        let service = spec.name();
+        let finding =
+            FindingCode::DataLeftBehind.of_service(service, statement).with_remedy(remedy);
+        plan.findings.push(self.stop_unless_left(service, finding));
+    }
+
+    fn stop_unless_left(&self, service: &str, finding: Finding) -> Finding {
+        // A move from Compose begins with a dry run, and its `docker compose down` then gives this data up.
         let is_only_warned = self.facts.is_dry_run || self.may_leave_data(service);
-        plan.findings.push(if is_only_warned { finding } else { finding.as_harm() });
+        if is_only_warned { finding } else { finding.as_harm() }
     }
 }
 

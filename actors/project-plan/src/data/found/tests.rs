@@ -269,3 +269,20 @@ fn service_that_mounts_its_volume_of_compose_needs_no_flag() {
 
     assert!(plan.findings.is_empty(), "{:?}", plan.findings);
 }
+
+#[test]
+fn folder_of_compose_is_not_replaced_by_a_sent_one() {
+    let folder = FoundVolume { name: "/srv/shop/data".into(), ..Default::default() };
+    let compose_volumes = vec![place_in(&folder, Kind::NodePath, &database(), "/data")];
+    let facts = facts_with(FoundData { compose_volumes, ..Default::default() });
+    assert!(!is_refused(&facts));
+
+    let mut mount = Mount::of_project_volume("shop", &volume_of("shop", "./data"), "/data");
+    mount.volume_options.as_mut().unwrap().nocopy = true;
+    let mut spec = database();
+    spec.container_mut().unwrap().mounts.push(mount);
+
+    let plan = plan_data(&[&spec], &[], &facts, &Running::new(), &Default::default());
+
+    assert!(plan.findings.iter().any(|finding| finding.is_harm));
+}
