@@ -49,6 +49,8 @@ impl PlannedPaths {
                 container.mounts.push(mount);
             } else if let Some(data) = data_elsewhere(&mount, folder, places, client) {
                 planned.add_project_data(mount, &data);
+            } else if let Some((direct, data)) = data_behind_link(&mount, folder, places, client) {
+                planned.add_project_data(direct, &data);
             } else if is_in_project && !client.is_local() {
                 planned.add_remote_path(mount, folder);
             } else {
@@ -66,6 +68,7 @@ impl PlannedPaths {
                 planned.findings.push(on_node_of_data(&mount));
                 planned.mounts.push(mount);
             } else {
+                planned.findings.extend(unrecorded_folder(&mount, service, folder, places));
                 container.mounts.push(mount);
             }
         }
@@ -91,7 +94,12 @@ impl PlannedPaths {
         service: &ServiceSpec,
     ) {
         for outer in direct.iter().filter(|mount| mount.r#type() == Type::Bind) {
-            let Ok(inner) = path.strip_prefix(&outer.source) else { continue };
+            let source = Path::new(&outer.source);
+            let resolved = source.canonicalize().unwrap_or_else(|_| source.to_owned());
+            let Ok(inner) = path.strip_prefix(source).or_else(|_| path.strip_prefix(&resolved))
+            else {
+                continue;
+            };
             let target = Path::new(&outer.target).join(inner);
 
             // A mount between the two folders shows the data already, or is meant to hide it.
@@ -225,6 +233,70 @@ fn data_elsewhere<'p>(
     (!is_here(&data, path, client)).then_some(data)
 }
 
+/// Like `data_elsewhere`, for a mount that leads to the data through a link such as `current`. Also returns the mount
+/// without that link, because the plan knows the data only by that path.
+fn data_behind_link<'p>(
+    mount: &Mount,
+    folder: &Path,
+    places: &'p BTreeMap<String, MountPlace>,
+    client: &Client,
+) -> Option<(Mount, RecordedSource<'p>)> {
+    paths_behind_links(Path::new(&mount.source), folder).into_iter().find_map(|path| {
+        let direct = Mount { source: path.display().to_string(), ..mount.clone() };
+        let data = data_elsewhere(&direct, folder, places, client)?;
+        Some((direct, data))
+    })
+}
+
+/// Returns the other names of a path, with ever fewer of its links resolved. The path need not exist, as the folder of a
+/// volume often does not. A name inside the project `folder` begins with that folder as it is given.
+fn paths_behind_links(path: &Path, folder: &Path) -> Vec<PathBuf> {
+    let real_folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
+    let mut names = Vec::new();
+
+    for ancestor in path.ancestors() {
+        let Ok(resolved) = ancestor.canonicalize() else { continue };
+        let Ok(rest) = path.strip_prefix(ancestor) else { continue };
+
+        let real_path = resolved.join(rest);
+        let in_project = real_path.strip_prefix(&real_folder).map(|inner| folder.join(inner));
+        let name = in_project.unwrap_or(real_path);
+        if name != path {
+            // Collecting the components drops trailing slashes.
+            names.push(name.components().collect::<PathBuf>());
+        }
+    }
+    names
+}
+
+/// Warns if a run can write to a folder of the project that gets no place, because only a flag mounts it.
+fn unrecorded_folder(
+    mount: &Mount,
+    service: &ServiceSpec,
+    folder: &Path,
+    places: &BTreeMap<String, MountPlace>,
+) -> Option<Finding> {
+    let path = Path::new(&mount.source);
+    let inner = path.strip_prefix(folder).ok()?;
+
+    // Every path is inside the root folder.
+    let is_inner_folder =
+        folder.parent().is_some() && !inner.as_os_str().is_empty() && !path.is_file();
+    let has_place = RecordedSource::around(path, folder, places).is_some()
+        || service.bind_mounts().any(|own| path.starts_with(&own.source));
+    if mount.readonly || !is_inner_folder || has_place {
+        return None;
+    }
+
+    let key = format!("./{}", inner.display());
+    let message = format!(
+        "what the run writes to {key} stays on this machine, and `up` from another one would not \
+         mount it"
+    );
+    let remedy = "if a service needs it, add the mount to the compose files and run `up` here";
+    Some(FindingCode::MountElsewhere.about(&key, message).with_remedy(remedy))
+}
+
 /// Returns the path that a key such as `../shared`, `~/data` or `/srv` has on this machine.
 fn local_path(key: &str, folder: &Path) -> Option<PathBuf> {
     if key.starts_with('/') {
@@ -246,6 +318,8 @@ fn is_here(data: &RecordedSource<'_>, path: &Path, client: &Client) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::{fs, os::unix::fs::symlink};
+
     use protocol::wire::{ContainerSpec, task_spec::Runtime};
 
     use super::*;
@@ -277,6 +351,34 @@ mod tests {
         let planned = planned_for(vec![bind("/shop/data", "/data")]);
 
         assert_eq!(planned.mounts, [bind("/shop/data", "/p/data")]);
+    }
+
+    #[test]
+    fn missing_folder_behind_a_link_has_its_name_in_the_project() {
+        let root = tempfile::tempdir().unwrap();
+        let folder = root.path().join("shop");
+        let link = root.path().join("current");
+        fs::create_dir(&folder).unwrap();
+        symlink(&folder, &link).unwrap();
+
+        let names = paths_behind_links(&link.join("data"), &folder);
+
+        assert_eq!(names.first(), Some(&folder.join("data")));
+    }
+
+    #[test]
+    fn run_is_told_of_a_written_folder_that_gets_no_place() {
+        let places = BTreeMap::from([("./db".to_owned(), MountPlace::default())]);
+        let is_warned = |mount: Mount| {
+            unrecorded_folder(&mount, &ServiceSpec::default(), Path::new("/shop"), &places)
+                .is_some()
+        };
+
+        assert!(is_warned(bind("/shop/data", "/d")));
+        assert!(!is_warned(Mount { readonly: true, ..bind("/shop/data", "/d") }));
+        for source in ["/shop", "/shop/db", "/out"] {
+            assert!(!is_warned(bind(source, "/d")), "{source}");
+        }
     }
 
     #[test]
