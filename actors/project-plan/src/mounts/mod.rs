@@ -117,6 +117,7 @@ pub fn plan(
     // Choose the node of each service, and rewrite its mounts.
     for spec in &mut specs {
         let service = spec.name().to_owned();
+        planner.find_data_moved_out_of_node_paths(spec);
         planner.add_data_of_writable_folders(spec);
         planner.add_nested_data(spec);
         planner.add_service(spec).map_err(|reason| PreparationRefusal { service, reason })?;

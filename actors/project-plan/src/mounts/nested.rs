@@ -90,6 +90,33 @@ impl MountPlanner<'_> {
         }
     }
 
+    /// Warns if a service mounts a path of a node, such as `/srv`, out of which a move has taken data of the project.
+    pub(super) fn find_data_moved_out_of_node_paths(&mut self, spec: &ServiceSpec) {
+        for former in &self.cluster.project.former_folders {
+            let key = &former.key;
+            let is_volume = self.cluster.record.places.get(key).is_some_and(MountPlace::is_volume);
+            let is_mounted =
+                spec.bind_mounts().any(|mount| self.sources.key(mount) == key.as_str());
+            if !is_volume || is_mounted {
+                continue;
+            }
+
+            for outer in spec.bind_mounts() {
+                if self.sources.is_of_node(outer)
+                    && let Some(target) = target_inside(outer, &former.path)
+                {
+                    let statement = format!(
+                        "{target} lacks the live data of {key}, which has moved to volume {}",
+                        former.volume
+                    );
+                    let remedy = format!("if it needs that, mount {key} itself");
+                    let finding = FindingCode::MountElsewhere.of_service(spec.name(), statement);
+                    self.findings.push(finding.with_remedy(remedy));
+                }
+            }
+        }
+    }
+
     /// Whether a service has had `outer` without `inner`. Adding `inner` would then replace its containers, and hide what they
     /// have written there. A new service may be a renamed one, so for it any service with a mount at the target of `outer` counts.
     fn has_run_without(&self, service: &str, outer: &Mount, inner: &Mount) -> bool {
@@ -262,5 +289,33 @@ impl MountPlanner<'_> {
         let is_recorded_elsewhere =
             self.recorded_place(mount).is_some_and(|place| !self.is_source_of(mount, &place.path));
         self.cluster.local_node.is_none() || is_recorded_elsewhere
+    }
+}
+
+/// Returns where a container sees a `path` of its node through `outer`. The root folder is left out, because monitoring
+/// tools mount it on every node.
+fn target_inside(outer: &Mount, path: &str) -> Option<String> {
+    let source = Path::new(&outer.source);
+    source.parent()?;
+
+    let rest = Path::new(path).strip_prefix(source).ok()?;
+    Some(Path::new(&outer.target).join(rest).display().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moved_folder_is_missed_in_the_folders_around_it_except_the_root() {
+        let target_through = |source: &str| {
+            let outer =
+                Mount { source: source.into(), target: "/host".into(), ..Default::default() };
+            target_inside(&outer, "/srv/shop/data")
+        };
+
+        assert_eq!(target_through("/srv").as_deref(), Some("/host/shop/data"));
+        assert_eq!(target_through("/srv/blog"), None);
+        assert_eq!(target_through("/"), None);
     }
 }
