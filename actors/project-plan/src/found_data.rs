@@ -95,8 +95,8 @@ impl StoredProject {
         FoundData { places, volumes, compose_volumes, ..Default::default() }
     }
 
-    /// Returns the anonymous volumes that Docker Compose has for the services that are not deployed. A container does not
-    /// count once a later task has run its service, because the deployment of that task has taken or left its volumes.
+    /// Returns the anonymous volumes and folders that Docker Compose has for the services that are not deployed. A container
+    /// does not count once a later task has run its service, because the deployment of that task has taken or left its volumes.
     fn compose_volumes(
         &self,
         listed: &[LocalVolume],

@@ -77,6 +77,7 @@ impl FoundUses<'_> {
         plan.findings.push(self.stop_unless_left(service, finding));
     }
 
+    /// Makes a finding stop the deployment, unless this is a dry run or the service may leave its data.
     fn stop_unless_left(&self, service: &str, finding: Finding) -> Finding {
         // A move from Compose begins with a dry run, and its `docker compose down` then gives this data up.
         let is_only_warned = self.facts.is_dry_run || self.may_leave_data(service);
