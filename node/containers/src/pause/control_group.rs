@@ -133,14 +133,19 @@ pub(super) fn thaw_all(groups: &[ControlGroup]) -> io::Result<()> {
     outcome
 }
 
-/// Returns the folder of a container's group, from the text of `/proc/PID/cgroup`. On a machine with both versions,
-/// runtimes use the freezer of version 1.
+/// Returns the folder of a container's group, from the text of `/proc/PID/cgroup`. If the container has a group in both
+/// versions, its runtime uses the freezer of version 1.
 fn locate(memberships: &str, container_id: &str) -> Option<(Freezer, PathBuf)> {
-    let (freezer, path) = match path_in_hierarchy(memberships, "freezer") {
-        Some(path) => (Freezer::V1, path),
-        None => (Freezer::V2, path_in_hierarchy(memberships, "")?),
-    };
+    [(Freezer::V1, "freezer"), (Freezer::V2, "")].into_iter().find_map(|(freezer, controller)| {
+        let path = path_in_hierarchy(memberships, controller)?;
+        let folder = folder_named_after(container_id, freezer, path)?;
 
+        Some((freezer, folder))
+    })
+}
+
+/// Returns the folder of the outermost group in `path` that has the ID of a container in its name.
+fn folder_named_after(container_id: &str, freezer: Freezer, path: &str) -> Option<PathBuf> {
     // The process may be in a group below that of its container, as systemd is.
     let mut folder = freezer.mount_point().to_owned();
     for component in Path::new(path).strip_prefix("/").ok()?.components() {
@@ -149,7 +154,7 @@ fn locate(memberships: &str, container_id: &str) -> Option<(Freezer, PathBuf)> {
 
         folder.push(name);
         if !container_id.is_empty() && name.to_string_lossy().contains(container_id) {
-            return Some((freezer, folder));
+            return Some(folder);
         }
     }
     None
@@ -188,6 +193,7 @@ mod tests {
         for (memberships, freezer, folder) in [
             ("0::/system.slice/docker-1f.scope", Freezer::V2, "system.slice/docker-1f.scope"),
             ("0::/docker/1f/init.scope", Freezer::V2, "docker/1f"),
+            ("6:freezer:/\n0::/docker/1f", Freezer::V2, "docker/1f"),
             ("6:freezer:/docker/1f/1f\n1:cpu:/\n0::/docker/1f", Freezer::V1, "freezer/docker/1f"),
         ] {
             let folder = Path::new("/sys/fs/cgroup").join(folder);
