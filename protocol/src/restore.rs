@@ -20,11 +20,6 @@ pub const RETURN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// must not name other writes.
 pub const INDEX_GAP: u64 = 1_000_000_000;
 
-/// Whether a store at this index descends from a restored or repaired one.
-pub fn is_after_restore(index: u64) -> bool {
-    index >= INDEX_GAP
-}
-
 /// Marks the workers that were up, so that their tasks are not replaced before they find the new manager. Also marks the
 /// volumes, of which these workers may have newer copies, and drops the commands that were meant for the old data.
 pub fn mark_objects(objects: &mut StoreSnapshot) {
@@ -67,17 +62,22 @@ fn mark_end_of_knowledge(resource: &mut Resource) {
 }
 
 fn mark_folders(data: &mut ProjectData) {
-    let has_folders = data.uses.iter().any(|data_use| data_use.kind() == Kind::NodePath);
-    // No use lists the volumes that an image gives to several replicas.
-    let has_image_volumes = data.images.values().any(|image| !image.paths.is_empty());
-    let may_have_notes = (!data.uses.is_empty() || has_image_volumes) && !data.is_disposable();
-
-    if has_folders || may_have_notes {
+    if data.needs_survey() {
         data.restored_folders = Some(RestoredFolders { is_waiting: true, ..Default::default() });
     }
 }
 
 impl ProjectData {
+    /// Whether the nodes may have newer places than this record, if the managers have lost changes.
+    pub fn needs_survey(&self) -> bool {
+        let has_folders = self.uses.iter().any(|data_use| data_use.kind() == Kind::NodePath);
+        // No use lists the volumes that an image gives to several replicas.
+        let has_image_volumes = self.images.values().any(|image| !image.paths.is_empty());
+        let may_have_notes = (!self.uses.is_empty() || has_image_volumes) && !self.is_disposable();
+
+        has_folders || may_have_notes
+    }
+
     /// Returns the places to which services have switched, without the restored managers knowing it.
     pub fn lost_places(&self) -> impl Iterator<Item = &UsedPlace> {
         let last_uses = self.restored_folders.iter().flat_map(|survey| &survey.last_uses);

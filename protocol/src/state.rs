@@ -5,10 +5,10 @@
 use prost::Message;
 
 use crate::swarm::{
-    CopyRecord, FolderOriginal, HostCertificate, HttpIssuer, MountedFiles, NotificationLedger,
-    NotificationSettings, ProjectCommand, ProjectData, ProjectRecord, ServiceImages, Stack,
-    StackPart, StackPlaces, StackRestrictions, StoredImage, UnfinishedRestore, VolumeBinding,
-    VolumeMove, VolumeRecord,
+    CopyRecord, FolderOriginal, HostCertificate, HttpIssuer, LostHistory, MountedFiles,
+    NotificationLedger, NotificationSettings, ProjectCommand, ProjectData, ProjectRecord,
+    ServiceImages, Stack, StackPart, StackPlaces, StackRestrictions, StoredImage,
+    UnfinishedRestore, VolumeBinding, VolumeMove, VolumeRecord,
 };
 
 /// The beginning of the kinds, names and IDs of the resources that hold typed state.
@@ -19,6 +19,9 @@ pub const PROJECT_PREFIX: &str = "swarm.state.project-";
 
 /// The key of the only [`NotificationSettings`], and of the only [`NotificationLedger`].
 pub const NOTIFICATIONS_KEY: &str = "default";
+
+/// The key of the only [`LostHistory`].
+pub const LOST_HISTORY_KEY: &str = "default";
 
 /// A message that is stored under a key.
 pub trait State: Message + Default {
@@ -36,6 +39,10 @@ impl State for HostCertificate {
 
 impl State for HttpIssuer {
     const KIND: &'static str = "swarm.state.issuer";
+}
+
+impl State for LostHistory {
+    const KIND: &'static str = "swarm.state.lost-history";
 }
 
 impl State for MountedFiles {

@@ -6,7 +6,7 @@
 //! That is expensive, so no write is tried while the disk is full.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::BTreeMap,
     fs,
     io::{self, ErrorKind},
@@ -36,11 +36,18 @@ const UNLOCK_PAUSE: Duration = Duration::from_millis(10);
 /// New name of a damaged database. An earlier one is replaced.
 const SET_ASIDE: &str = "tasks.damaged";
 
+/// The key of the record with the index of the log. No task has such an ID. Release 0.6 deletes the record, as it does
+/// any without a task.
+const LOG_INDEX_KEY: &str = "#log-index";
+
 /// The agent's task database on this machine.
 pub struct SledDatabase {
     path: PathBuf,
     /// `None` after a failure, until the database is opened again.
     db: RefCell<Option<sled::Db>>,
+    seen_log_index: Cell<u64>,
+    /// The value of that index on the disk.
+    stored_log_index: Cell<u64>,
 }
 
 /// Why the database cannot be opened.
@@ -73,6 +80,9 @@ struct StoredRecord {
     status: Option<wire::TaskStatus>,
     #[prost(bool, tag = "3")]
     assigned: bool,
+    /// Set only under [`LOG_INDEX_KEY`].
+    #[prost(uint64, tag = "4")]
+    log_index: u64,
 }
 
 impl SledDatabase {
@@ -82,7 +92,7 @@ impl SledDatabase {
         let path = folder.join("tasks");
         let unusable = |source| Error::Unusable { path: path.clone(), source };
         let damage = match open_checked(&path, UNLOCK_TRIES) {
-            Ok(db) => return Ok(Self { path, db: RefCell::new(Some(db)) }),
+            Ok(db) => return Ok(Self::new(path, db)),
             Err(error) if !is_damage(&error, &path) => return Err(unusable(error)),
             Err(error) => error,
         };
@@ -95,7 +105,30 @@ impl SledDatabase {
         quarantine(&path, &aside)
             .map_err(|source| Error::InTheWay { path: path.clone(), source })?;
         let db = open_checked(&path, UNLOCK_TRIES).map_err(unusable)?;
-        Ok(Self { path, db: RefCell::new(Some(db)) })
+        Ok(Self::new(path, db))
+    }
+
+    fn new(path: PathBuf, db: sled::Db) -> Self {
+        let stored = record(&db, &LOG_INDEX_KEY.into()).ok().flatten().unwrap_or_default();
+
+        Self {
+            path,
+            db: RefCell::new(Some(db)),
+            seen_log_index: Cell::new(stored.log_index),
+            stored_log_index: Cell::new(stored.log_index),
+        }
+    }
+
+    /// Writes the changes together with the index of the log, unless there is nothing new.
+    fn store(&self, changes: Vec<DatabaseChange>) -> Result<(), DatabaseError> {
+        let log_index = self.seen_log_index.get();
+        if changes.is_empty() && log_index == self.stored_log_index.get() {
+            return Ok(());
+        }
+
+        self.with(|db| apply(db, changes, log_index))?;
+        self.stored_log_index.set(log_index);
+        Ok(())
     }
 
     /// Calls `work` with the database. If that fails, the next call opens the database again.
@@ -116,8 +149,10 @@ impl SledDatabase {
     }
 }
 
-fn apply(db: &sled::Db, changes: Vec<DatabaseChange>) -> Result<(), DatabaseError> {
+fn apply(db: &sled::Db, changes: Vec<DatabaseChange>, log_index: u64) -> Result<(), DatabaseError> {
     let mut batch = sled::Batch::default();
+    batch.insert(LOG_INDEX_KEY, StoredRecord { log_index, ..Default::default() }.encode_to_vec());
+
     // Later changes of one write see the earlier ones.
     let mut written = BTreeMap::<TaskId, Option<StoredRecord>>::new();
     for change in changes {
@@ -156,7 +191,10 @@ fn read(db: &sled::Db) -> Result<Vec<StoredTask>, DatabaseError> {
             assigned: record.assigned,
         })
     };
-    db.iter().map(stored).collect()
+
+    let mut tasks = db.iter().map(stored).collect::<Result<Vec<_>, _>>()?;
+    tasks.retain(|task| task.id.as_str() != LOG_INDEX_KEY);
+    Ok(tasks)
 }
 
 fn changed(before: Option<StoredRecord>, change: DatabaseChange) -> Option<StoredRecord> {
@@ -239,10 +277,17 @@ impl TaskDatabase for SledDatabase {
         changes: Vec<DatabaseChange>,
     ) -> LocalBoxFuture<'static, Result<(), DatabaseError>> {
         let full = |error| DatabaseError(format!("cannot write {}: {error}", self.path.display()));
-        let written = free_space::check(&self.path).map_err(full).and_then(|()| {
-            if changes.is_empty() { Ok(()) } else { self.with(|db| apply(db, changes)) }
-        });
+        let written =
+            free_space::check(&self.path).map_err(full).and_then(|()| self.store(changes));
         Box::pin(async move { written })
+    }
+
+    fn seen_log_index(&self) -> u64 {
+        self.seen_log_index.get()
+    }
+
+    fn set_seen_log_index(&self, index: u64) {
+        self.seen_log_index.set(index);
     }
 }
 
@@ -302,6 +347,20 @@ mod tests {
             },
         ];
         assert_eq!(stored, expected);
+    }
+
+    #[tokio::test]
+    async fn index_of_the_log_outlasts_the_daemon_and_is_no_task() {
+        let folder = folder();
+        let database = SledDatabase::open(folder.path()).expect("a new one");
+        database.set_seen_log_index(7);
+        database.write(Vec::new()).await.expect("written");
+        drop(database);
+
+        let database = SledDatabase::open(folder.path()).expect("it opens");
+
+        assert_eq!(database.seen_log_index(), 7);
+        assert_eq!(database.load().await, Ok(Vec::new()));
     }
 
     #[tokio::test]
@@ -376,6 +435,7 @@ mod tests {
                 task: Some((*task("a")).clone()),
                 status: Some(status(&message)),
                 assigned: true,
+                log_index: 7,
             };
             let mut damaged = record.encode_to_vec();
             prop_assert_eq!(&StoredRecord::decode(&*damaged), &Ok(record));

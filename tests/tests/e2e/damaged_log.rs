@@ -131,9 +131,6 @@ fn only_manager_is_repaired_and_keeps_its_task() {
     let second = swarmd_on(&manager, "repair -d").expect_err("nothing is left to repair");
     assert!(second.contains("the log is intact"), "{second}");
 
-    let marked = swarmd_on(&manager, "repair --from-copy -d").expect("a copy may be intact");
-    assert!(marked.contains("The copy has") && marked.contains("former-manager.2"), "{marked}");
-
     manager.launch();
     let configs = manager.swarmctl("config ls");
     assert!(configs.contains("first") && !configs.contains("last"), "{configs}");

@@ -17,6 +17,12 @@ pub trait TaskDatabase: 'static {
         &self,
         changes: Vec<DatabaseChange>,
     ) -> LocalBoxFuture<'static, Result<(), DatabaseError>>;
+
+    /// Returns the index of the managers' log from which the last assignments were made; 0 if none is known.
+    fn seen_log_index(&self) -> u64;
+
+    /// Replaces that index. The next write stores it.
+    fn set_seen_log_index(&self, index: u64);
 }
 
 /// A task in the database.

@@ -387,6 +387,11 @@ impl Agent {
 
     fn apply(&mut self, message: wire::AssignmentsMessage, ctx: &mut Context<Self>) {
         let is_complete = message.r#type() == Type::Complete;
+        // A leader of Docker or of the previous release names no index.
+        if message.log_index > 0 {
+            self.shared.dependencies.database.set_seen_log_index(message.log_index);
+        }
+
         // No task of the message starts before the database write that follows.
         self.shared.payloads.apply(&message);
         self.shared.volumes.apply(&message);

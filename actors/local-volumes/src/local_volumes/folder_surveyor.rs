@@ -15,7 +15,7 @@ use actors_state::{
     store::{Changes, View, project_key},
 };
 use futures_util::future::join_all;
-use protocol::{id::Id, objects::Node, restore::is_after_restore, swarm::LocalVolume};
+use protocol::{id::Id, objects::Node, swarm::LocalVolume};
 use tokio::time::Instant;
 
 use super::logic::{
@@ -115,7 +115,7 @@ impl Reconciler for FolderSurveyor {
     /// Only a restore gives this loop work, and a new leader finds that in its scan. But a deployment stores the record as it
     /// was at its plan, which can take a survey back.
     fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<String>) {
-        if is_after_restore(view.index()) {
+        if view.is_after_restore() {
             queue.enqueue(changes.resources.keys().filter_map(project_key).map(str::to_owned));
         }
     }

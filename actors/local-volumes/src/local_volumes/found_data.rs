@@ -8,7 +8,6 @@ use project_plan::found_data::StoredProject;
 use protocol::{
     finding::{Finding, FindingCode},
     objects::{Node, unix_nanos},
-    restore::is_after_restore,
     swarm::{FoundData, PrepareRequest},
     wire::node_status::State,
 };
@@ -35,7 +34,7 @@ impl VolumeCalls {
             return None;
         }
 
-        if is_after_restore(self.store.view().index()) {
+        if self.store.view().is_after_restore() {
             self.wait_for_first_reports(&request.project).await;
         }
         let view = self.store.view();
@@ -54,7 +53,7 @@ impl VolumeCalls {
         stored.known_volumes = names.filter(|name| is_known(&view, name)).cloned().collect();
 
         let mut found = stored.unrecorded_data(&listed, |id| view.node_name(id).to_owned());
-        found.is_after_restore = is_after_restore(view.index());
+        found.is_after_restore = view.is_after_restore();
         name_unasked_nodes(&mut found, &view);
 
         let have_all_answered = errors.is_empty()
@@ -104,7 +103,7 @@ fn stored_project(view: &View, request: &PrepareRequest) -> StoredProject {
     let deployed = names.filter(|name| view.service_named(name).is_some());
 
     let founded_at = view.clusters().find_map(|cluster| cluster.meta.created_at);
-    let intact_since = founded_at.filter(|_| !is_after_restore(view.index()));
+    let intact_since = founded_at.filter(|_| !view.is_after_restore());
 
     StoredProject {
         intact_since_unix_nanos: intact_since.as_ref().map(unix_nanos),

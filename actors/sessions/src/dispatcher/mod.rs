@@ -8,6 +8,7 @@ mod error;
 mod handle;
 mod local_selector;
 mod logic;
+mod lost_history;
 mod network_keys;
 mod node_connection;
 mod session_table;
@@ -57,6 +58,7 @@ pub use volume_status::UpdateVolumeStatus;
 use logic::{
     delivery_queue::DeliveryQueue,
     duplicates::Duplicates,
+    lost_history::HistoryCheck,
     network_keys::ROTATION_INTERVAL,
     openings::AssignmentOpenings,
     pending_updates::{NodeUpdate, PendingUpdates},
@@ -90,6 +92,7 @@ pub struct Dispatcher {
     deliveries: DeliveryQueue,
     is_delivery_scheduled: bool,
     duplicates: Duplicates,
+    history: HistoryCheck,
     openings: AssignmentOpenings,
     /// When the network keys are created or rotated next; `None` while they are written.
     network_keys_due: Option<Instant>,
@@ -177,6 +180,7 @@ impl Dispatcher {
         let random = environment.entropy.fork("dispatcher", incarnation.0);
         let registry = NodeRegistry::new(period(&store.view()), now());
         let group = handle.raft_group().status();
+        let history = HistoryCheck::new(&store.view(), environment.clock.now());
         Self {
             store,
             environment,
@@ -194,11 +198,32 @@ impl Dispatcher {
             deliveries: DeliveryQueue::new(now()),
             is_delivery_scheduled: false,
             duplicates: Duplicates::default(),
+            history,
             openings: AssignmentOpenings::default(),
             network_keys_due: Some(now() + ROTATION_INTERVAL),
             pending_registrations: Vec::new(),
             writing: WriterState::Idle(now()),
         }
+    }
+
+    /// Registers a node, and opens its session once that is committed.
+    fn admit(
+        &mut self,
+        message: OpenSession,
+        ctx: &mut Context<Self>,
+    ) -> <Self as Handler<OpenSession>>::Result {
+        let OpenSession { node, addr, request } = message;
+        let (session, committed) = match self.register(&node, addr, request, ctx) {
+            Ok(registered) => registered,
+            Err(error) => return Box::pin(ready(Err(error))),
+        };
+        Box::pin(committed.into_actor(self).map(move |committed, dispatcher, ctx| {
+            committed.map_err(|_| Error::Stopped)?;
+            // The node may have registered again or expired meanwhile.
+            dispatcher.registry.check(&node, &session)?;
+            dispatcher.registry.answer(&node, now());
+            Ok(dispatcher.open_session(node, session, ctx))
+        }))
     }
 
     /// Registers a node. The receiver resolves when its status is committed.
@@ -317,17 +342,13 @@ impl Handler<OpenSession> for Dispatcher {
     type Result = ResponseActFuture<Self, Result<mpsc::Receiver<Box<wire::SessionMessage>>, Error>>;
 
     fn handle(&mut self, message: OpenSession, ctx: &mut Self::Context) -> Self::Result {
-        let OpenSession { node, addr, request } = message;
-        let (session, committed) = match self.register(&node, addr, request, ctx) {
-            Ok(registered) => registered,
-            Err(error) => return Box::pin(ready(Err(error))),
+        let Some(marking) = self.mark_lost_history(&message) else {
+            return self.admit(message, ctx);
         };
-        Box::pin(committed.into_actor(self).map(move |committed, dispatcher, ctx| {
-            committed.map_err(|_| Error::Stopped)?;
-            // The node may have registered again or expired meanwhile.
-            dispatcher.registry.check(&node, &session)?;
-            dispatcher.registry.answer(&node, now());
-            Ok(dispatcher.open_session(node, session, ctx))
+
+        Box::pin(marking.then(|marked, dispatcher, ctx| match marked {
+            Ok(()) => dispatcher.admit(message, ctx),
+            Err(error) => Box::pin(ready(Err(error))),
         }))
     }
 }

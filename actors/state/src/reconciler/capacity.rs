@@ -83,7 +83,8 @@ impl TransactionCapacity {
         self.full
     }
 
-    fn reserve_objects(&mut self, objects: usize, bytes: usize) -> bool {
+    /// Reserves capacity for several objects that have this encoded size together.
+    pub fn reserve_objects(&mut self, objects: usize, bytes: usize) -> bool {
         let is_first = self.objects == CHANGES_PER_TRANSACTION;
         if !is_first && (self.objects < objects || self.bytes < bytes) {
             self.full = true;

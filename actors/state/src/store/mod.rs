@@ -7,6 +7,7 @@ mod error;
 mod handle;
 mod memory;
 mod projects;
+mod restores;
 mod snapshot;
 mod speculative;
 mod state;

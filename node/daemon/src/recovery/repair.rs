@@ -1,5 +1,4 @@
-//! Replaces the damaged log of a manager by one that begins with its intact part. A log from a copy of the files is replaced
-//! in the same way, because it too may be older than the nodes, and nothing in it says so.
+//! Replaces the damaged log of a manager by one that begins with its intact part.
 //!
 //! The new log always belongs to a new raft group with one member. A member of several would have forgotten its votes.
 
@@ -54,15 +53,12 @@ pub struct RepairOptions {
     /// Repair even if the cluster had other managers, which must then stay off
     #[arg(long)]
     others_are_lost: bool,
-    /// The files are from an earlier copy or disk snapshot: mark the state as restored, even if the log is intact
-    #[arg(long)]
-    from_copy: bool,
     /// Say what would be lost, and change nothing
     #[arg(long)]
     dry_run: bool,
 }
 
-/// Replaces a damaged or outdated log, and reports what is lost. Changes nothing unless the manager can start on the result.
+/// Replaces a damaged log, and reports what is lost. Changes nothing unless the manager can start on the result.
 pub async fn repair(options: RepairOptions, configuration: &Configuration) -> Result<()> {
     let path = &options.state_dir;
     ensure!(
@@ -81,15 +77,11 @@ pub async fn repair(options: RepairOptions, configuration: &Configuration) -> Re
 
     let identity = open_identity(&path.join(CERTIFICATES), options.unlock_key_file.as_deref())?;
     let LoggedState { view, members, damage } = read_state(&path.join(RAFT), &identity)?;
-    ensure!(
-        damage.is_some() || options.from_copy,
-        "the log is intact, so nothing was changed: start swarmd. If the files are from an \
-         earlier copy or disk snapshot, first repeat this command with --from-copy"
-    );
+    let damage = damage.context("the log is intact, so nothing was changed: start swarmd")?;
     check_no_other_managers(&options, &identity, &members)?;
     check_usable(&view, &identity)?;
 
-    let mut lines = describe_loss(damage.as_ref(), &view);
+    let mut lines = describe_loss(&damage, &view);
     if options.dry_run {
         lines.push("Nothing was changed.".to_owned());
     } else {
@@ -190,23 +182,23 @@ fn with_present_unlock_key(view: &View, key_file: &KeyFile) -> Result<View> {
     Ok(change.seal(view.index() + 1, SystemClock.now()).view)
 }
 
-fn describe_loss(damage: Option<&LogDamage>, view: &View) -> Vec<String> {
+fn describe_loss(damage: &LogDamage, view: &View) -> Vec<String> {
     let times = view.objects().filter_map(|object| object.meta().updated_at);
     let seconds = times.map(|time| time.seconds).max().unwrap_or_default();
     let last_write = Timestamp { seconds, nanos: 0 };
-    let contents =
-        format!("{} objects, and the changes until {last_write}", view.objects().count());
-
-    let Some(damage) = damage else {
-        return vec![format!("The copy has {contents}. Any later ones are lost.")];
-    };
 
     let loss = match damage.lost_entry_count {
         0 => "No later entry is known, but the damaged part may have held some".to_owned(),
         count => format!("The later entries are lost, at least {count} of them"),
     };
 
-    vec![format!("{}.", damage.error), format!("The intact part has {contents}. {loss}.")]
+    vec![
+        format!("{}.", damage.error),
+        format!(
+            "The intact part has {} objects, and the changes until {last_write}. {loss}.",
+            view.objects().count()
+        ),
+    ]
 }
 
 fn next_steps(kept: &Path) -> Vec<String> {
@@ -215,7 +207,7 @@ fn next_steps(kept: &Path) -> Vec<String> {
          and deploy the lost changes again."
             .to_owned(),
         format!(
-            "The earlier log is kept, with the secrets of the cluster. Once all is well, delete \
+            "The damaged log is kept, with the secrets of the cluster. Once all is well, delete \
              it with {}.",
             remedy::delete_folder(kept.display())
         ),

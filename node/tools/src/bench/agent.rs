@@ -82,7 +82,7 @@ impl SimulatedAgent {
             tokio::try_join!(self.connect(&manager), self.connect(&manager))?;
         let description = Some(self.description.clone());
         let opened = async {
-            let request = SessionRequest { description, session_id: String::new() };
+            let request = SessionRequest { description, ..Default::default() };
             let opened = streams.session(request).await;
             let mut messages = opened.map_err(SessionError::refused("a session"))?.into_inner();
             let first = next("the session", &mut messages).await?;

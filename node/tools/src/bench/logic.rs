@@ -204,6 +204,7 @@ mod tests {
             applies_to: from.into(),
             results_in: to.into(),
             changes,
+            ..Default::default()
         }
     }
 

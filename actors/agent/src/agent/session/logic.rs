@@ -175,7 +175,8 @@ impl SessionMachine {
         self.phase = SessionPhase::Opening;
         self.description.clone_from(&description);
         let description = description.map(|described| *described);
-        let request = wire::SessionRequest { description, session_id: self.id.clone() };
+        let session_id = self.id.clone();
+        let request = wire::SessionRequest { description, session_id, ..Default::default() };
         vec![Command::Open(Box::new(request))]
     }
 

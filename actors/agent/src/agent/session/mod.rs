@@ -306,7 +306,9 @@ impl Session {
         self.step(input, ctx);
     }
 
-    fn begin_open(&mut self, request: wire::SessionRequest, ctx: &mut Context<Self>) {
+    fn begin_open(&mut self, mut request: wire::SessionRequest, ctx: &mut Context<Self>) {
+        request.seen_log_index = self.shared.dependencies.database.seen_log_index();
+
         let chosen = self.shared.dependencies.managers.select();
         let opened = async move {
             let opened = timeout(RESPONSE_TIMEOUT, async move {

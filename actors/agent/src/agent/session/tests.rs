@@ -12,7 +12,11 @@ fn description(hostname: &str) -> wire::NodeDescription {
 
 fn request(hostname: Option<&str>, session_id: &str) -> Command {
     let description = hostname.map(description);
-    Command::Open(Box::new(wire::SessionRequest { description, session_id: session_id.to_owned() }))
+    Command::Open(Box::new(wire::SessionRequest {
+        description,
+        session_id: session_id.to_owned(),
+        ..Default::default()
+    }))
 }
 
 fn received(session_id: &str) -> SessionEvent {
@@ -37,7 +41,7 @@ fn assignments(kind: Type, applies_to: &str, results_in: &str) -> wire::Assignme
         r#type: kind.into(),
         applies_to: applies_to.to_owned(),
         results_in: results_in.to_owned(),
-        changes: Vec::new(),
+        ..Default::default()
     }
 }
 

@@ -1,5 +1,6 @@
 //! A simulated machine and a task database in memory, for tests of everything that runs tasks.
 
+mod database;
 mod engine;
 mod restarts;
 
@@ -20,11 +21,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-pub use self::{engine::EngineFault, restarts::RestartRecord};
-use super::traits::{
-    Controller, DatabaseChange, DatabaseError, Executor, ExecutorError, LogLine, LogOptions,
-    Payloads, StoredTask, TaskDatabase,
-};
+pub use self::{database::MemoryDatabase, engine::EngineFault, restarts::RestartRecord};
+use super::traits::{Controller, Executor, ExecutorError, LogLine, LogOptions, Payloads};
 
 /// The exit code of a killed process.
 const KILLED: i32 = 137;
@@ -432,68 +430,5 @@ impl Controller for SimulatedController {
                 }
             }
         }))
-    }
-}
-
-/// A task database in memory. Clones share it.
-#[derive(Clone, Default)]
-pub struct MemoryDatabase {
-    tasks: Rc<RefCell<BTreeMap<TaskId, StoredTask>>>,
-    full: Rc<Cell<bool>>,
-}
-
-impl MemoryDatabase {
-    /// Sets whether writes fail because the database is full.
-    pub fn set_full(&self, full: bool) {
-        self.full.set(full);
-    }
-
-    /// Returns the record of a task.
-    pub fn stored(&self, task: &TaskId) -> Option<StoredTask> {
-        self.tasks.borrow().get(task).cloned()
-    }
-}
-
-impl TaskDatabase for MemoryDatabase {
-    fn load(&self) -> LocalBoxFuture<'static, Result<Vec<StoredTask>, DatabaseError>> {
-        let stored = self.tasks.borrow().values().cloned().collect();
-        Box::pin(async { Ok(stored) })
-    }
-
-    fn write(
-        &self,
-        changes: Vec<DatabaseChange>,
-    ) -> LocalBoxFuture<'static, Result<(), DatabaseError>> {
-        let database = self.clone();
-        Box::pin(async move {
-            if database.full.get() {
-                return Err(DatabaseError("no space left".to_owned()));
-            }
-            let mut tasks = database.tasks.borrow_mut();
-            for change in changes {
-                change_tasks(&mut tasks, change);
-            }
-            Ok(())
-        })
-    }
-}
-
-fn change_tasks(tasks: &mut BTreeMap<TaskId, StoredTask>, change: DatabaseChange) {
-    let mut entry = |id: TaskId, change: &dyn Fn(&mut StoredTask)| {
-        let empty = StoredTask { id: id.clone(), task: None, status: None, assigned: false };
-        change(tasks.entry(id).or_insert(empty));
-    };
-    match change {
-        DatabaseChange::PutTask(task) => {
-            let id = TaskId::from(task.id.as_str());
-            entry(id, &move |stored| stored.task = Some(task.clone()));
-        }
-        DatabaseChange::PutStatus(id, status) => {
-            entry(id, &move |stored| stored.status = Some(status.clone()));
-        }
-        DatabaseChange::PutAssigned(id, assigned) => {
-            entry(id, &move |stored| stored.assigned = assigned);
-        }
-        DatabaseChange::Remove(id) => drop(tasks.remove(&id)),
     }
 }

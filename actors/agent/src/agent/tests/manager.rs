@@ -254,9 +254,9 @@ impl Manager for Scripted {
             });
             let message = wire::AssignmentsMessage {
                 r#type: Type::Complete.into(),
-                applies_to: String::new(),
                 results_in: "1".to_owned(),
                 changes: changes.collect(),
+                ..Default::default()
             };
             Some((Ok(message), lists))
         }))

@@ -6,7 +6,6 @@ use actors_placement::bindings::{MAIN, binding};
 use actors_state::store::View;
 use protocol::{
     objects::Service,
-    restore::is_after_restore,
     wire::{Mount, ServiceSpec, mount::Type},
 };
 
@@ -16,8 +15,10 @@ pub(crate) fn warnings(view: &View, service: &Service) -> Vec<String> {
     let Some(previous) = previous else { return Vec::new() };
     let Some(current) = service.spec.container() else { return Vec::new() };
 
-    // An update may repeat a change that restored managers have lost. Undoing it would lead back to outdated data.
-    let advice = if is_after_restore(view.index()) {
+    // An update of a restored spec may repeat a change that the managers have lost. Undoing it would lead back to outdated data.
+    let previous_version = service.previous_spec_version.unwrap_or_default();
+    let was_restored = view.last_restore_index().is_some_and(|index| previous_version <= index);
+    let advice = if was_restored {
         ""
     } else {
         ", so undo that change of the mounts if the data is needed there"

@@ -70,6 +70,19 @@ fn restored_managers_do_not_advise_a_return_to_the_earlier_folder() {
 }
 
 #[test]
+fn change_of_a_spec_from_after_the_restore_may_be_undone() {
+    let service = Service::from(wire::Service {
+        previous_spec: Some(spec_with(&["/old:/db"])),
+        previous_spec_version: Some(wire::Version { index: INDEX_GAP + 1 }),
+        spec: Some(spec_with(&["/new:/db"])),
+        ..Default::default()
+    });
+    let restored = cluster_bound_to("a").seal(INDEX_GAP + 2, Timestamp::default()).view;
+
+    assert!(dropped::warnings(&restored, &service).concat().contains("undo that change"));
+}
+
+#[test]
 fn removed_volumes_of_slots_are_reported() {
     assert!(warnings(&["db-{{.Task.Slot}}:/db"], &[]).contains("volumes db-"));
 }

@@ -11,7 +11,7 @@ use std::{
 };
 
 use actors_state::store::View;
-use protocol::{id::TaskId, objects::Task, reason::Sentence, restore::is_after_restore};
+use protocol::{id::TaskId, objects::Task, reason::Sentence};
 
 use crate::{
     bindings::{image_volumes, lost_switches},
@@ -30,7 +30,7 @@ pub(super) fn is_placed_alone(view: &View, task: &Task) -> bool {
 
 /// Whether restored managers hold a task, whatever it mounts. The queue of a class would not ask for that.
 fn awaits_newer_data(view: &View, task: &Task) -> bool {
-    is_after_restore(view.index()) && lost_switches::describe_wait(view, task).is_some()
+    view.is_after_restore() && lost_switches::describe_wait(view, task).is_some()
 }
 
 /// Whether the task itself shows that it belongs in the [`BoundQueue`], whatever other tasks report later.

@@ -11,7 +11,6 @@ use actors_state::store::{Changes, ObjectChange, View, project_key, state_key};
 use protocol::{
     id::{NodeId, TaskId, VolumeId},
     objects::{List, Service, Task, TaskState},
-    restore::is_after_restore,
     swarm::{UnfinishedRestore, VolumeRecord},
     wire::{GenericResource, VolumeAttachment},
 };
@@ -168,7 +167,7 @@ impl SchedulerState {
 
         // After a restore of the managers, they also wait for the survey in the record of their project.
         let has_project_changed = changes.resources.keys().any(|id| project_key(id).is_some());
-        self.has_new_room |= has_project_changed && is_after_restore(new_view.index());
+        self.has_new_room |= has_project_changed && new_view.is_after_restore();
     }
 
     /// Applies the change of one task.

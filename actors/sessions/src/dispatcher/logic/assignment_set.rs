@@ -126,6 +126,7 @@ impl AssignmentSet {
             applies_to,
             results_in: self.sent.to_string(),
             changes,
+            log_index: view.index(),
         })
     }
 

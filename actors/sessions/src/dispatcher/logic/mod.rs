@@ -3,6 +3,7 @@
 pub(super) mod assignment_set;
 pub(super) mod delivery_queue;
 pub(super) mod duplicates;
+pub(super) mod lost_history;
 pub(super) mod network_keys;
 mod node_entry;
 pub(super) mod openings;

@@ -10,7 +10,7 @@ const SECOND_ADDR: [u8; 4] = [10, 0, 0, 2];
 type Opened = Result<mpsc::Receiver<Box<wire::SessionMessage>>, Error>;
 
 async fn open(rig: &Rig, addr: [u8; 4], session_id: &str) -> Opened {
-    let request = wire::SessionRequest { description: None, session_id: session_id.to_owned() };
+    let request = wire::SessionRequest { session_id: session_id.to_owned(), ..Default::default() };
     let addr = Some(IpAddr::from(addr));
     rig.dispatcher.send(OpenSession { node: "n".into(), addr, request }).await.expect("alive")
 }

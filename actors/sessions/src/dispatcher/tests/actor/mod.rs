@@ -3,6 +3,7 @@
 mod batching;
 mod duplicates;
 mod heartbeats;
+mod lost_history;
 mod network_keys;
 
 use std::{rc::Rc, time::Duration};
@@ -89,8 +90,11 @@ impl Rig {
     ) -> (SessionId, mpsc::Receiver<Box<wire::SessionMessage>>) {
         let description =
             wire::NodeDescription { hostname: "host".to_owned(), ..Default::default() };
-        let request =
-            wire::SessionRequest { description: Some(description), session_id: session.to_owned() };
+        let request = wire::SessionRequest {
+            description: Some(description),
+            session_id: session.to_owned(),
+            ..Default::default()
+        };
         let opened = OpenSession { node: "n".into(), addr: None, request };
         let mut messages = self.dispatcher.send(opened).await.expect("alive").expect("registered");
         let first = messages.recv().await.expect("the first message");

@@ -251,6 +251,7 @@ impl dispatcher_server::Dispatcher for Service {
             applies_to: "same".to_owned(),
             results_in: "same".to_owned(),
             changes: vec![change],
+            ..Default::default()
         };
         let state = self.0.clone();
         let flood = stream::repeat_with(move || {
