@@ -11,6 +11,8 @@ pub mod spec_uses;
 #[cfg(test)]
 mod tests;
 
+use std::path::{Path, PathBuf};
+
 use self::address::may_return;
 pub use self::{
     address::{PlaceAddress, address},
@@ -19,7 +21,10 @@ pub use self::{
 };
 use crate::{
     image_volume::VolumeOwner,
-    swarm::{PlaceUse, PlaceUses, ProjectPath, SavedGroup, SavedVolume, VolumeCatalog},
+    swarm::{
+        DataUse, PlaceUse, PlaceUses, ProjectPath, SavedGroup, SavedVolume, VolumeCatalog,
+        data_use::Kind,
+    },
 };
 
 /// What a restore does.
@@ -178,7 +183,7 @@ impl<'p> RestorePlanner<'p> {
     fn is_mounted_later(&self, place: &str) -> bool {
         let mut saved = self.backup.uses.iter().flat_map(|listed| listed.of_place(place));
 
-        self.awaited_use(place).is_some()
+        !self.awaited_uses_of(place).is_empty()
             || saved.any(|one| !one.is_of_image && may_return(one, self.uses))
     }
 
@@ -205,26 +210,31 @@ impl<'p> RestorePlanner<'p> {
         }
     }
 
-    /// Returns the use through which the next `up` can give a service the saved volume of its image.
-    fn awaited_use(&self, place: &str) -> Option<&'p PlaceUse> {
+    /// Returns the uses through which the next `up` can give services a saved anonymous volume. Its name may come from an
+    /// earlier service or from Docker Compose, so only the record of the project leads to it.
+    fn awaited_uses_of(&self, place: &str) -> Vec<&'p PlaceUse> {
         let is_awaited = |one: &&PlaceUse| {
             let is_deployed = self.uses.deployed_services.contains_key(&one.service);
-            one.is_of_image && one.slot == 1 && !one.project.is_empty() && !is_deployed
+            let is_own_data = one.is_written && one.to_volume_use().is_anonymous(&one.project);
+
+            is_own_data && one.slot == 1 && !one.project.is_empty() && !is_deployed
         };
-        self.backup.uses.as_ref()?.of_place(place).find(is_awaited)
+
+        let saved = self.backup.uses.iter().flat_map(|listed| &listed.uses);
+        saved.filter(|one| one.place == place).filter(is_awaited).collect()
     }
 
     fn awaited_uses(&self, group: &SavedGroup) -> Vec<PlaceUse> {
         let unused =
             group.volumes.iter().filter(|one| self.address_of(one) == PlaceAddress::Unused);
-        unused.filter_map(|volume| self.awaited_use(&volume.name)).cloned().collect()
+        unused.flat_map(|volume| self.awaited_uses_of(&volume.name)).cloned().collect()
     }
 
     fn describe_unused(&self, name: &str) -> String {
         let notice = format!("no deployed service mounts {name}");
 
         match VolumeOwner::of_volume(name) {
-            Some(owner) if self.awaited_use(name).is_none() => format!(
+            Some(owner) if self.awaited_uses_of(name).is_empty() => format!(
                 "{notice}: if {} is deployed later, repeat the restore then, with --replace",
                 owner.service
             ),
@@ -295,6 +305,19 @@ fn readdressed(volume: &SavedVolume, present: &PlaceUse) -> SavedVolume {
 }
 
 impl PlaceUse {
+    /// Returns the use that the record of a project has for this one, if its place is a volume.
+    pub fn to_volume_use(&self) -> DataUse {
+        let kind = if self.is_of_image { Kind::ImageVolume } else { Kind::Volume };
+
+        DataUse {
+            service: self.service.clone(),
+            target: PathBuf::from_iter(Path::new(&self.target)).display().to_string(),
+            kind: kind.into(),
+            location: self.place.clone(),
+            subpath: Some(self.subpath.clone()),
+        }
+    }
+
     /// Returns the name of the slot or the job, as in the bindings of volumes.
     fn user(&self) -> String {
         match self.slot {

@@ -122,6 +122,15 @@ fn volume_of_an_image_awaits_the_first_deployment_in_a_new_cluster() {
 }
 
 #[test]
+fn anonymous_volume_with_an_inherited_name_awaits_its_service() {
+    for name in ["a".repeat(64), image_volume("old")] {
+        let plan = plan_all(&database_in(&name), &catalog(Vec::new(), Vec::new()));
+
+        assert_eq!(plan.groups[0].awaited_uses, [written("db", "/data", &name)]);
+    }
+}
+
+#[test]
 fn volume_of_an_image_in_a_backup_without_uses_follows_its_name() {
     let backup = VolumeCatalog { uses: None, ..database_in(&image_volume("old")) };
 

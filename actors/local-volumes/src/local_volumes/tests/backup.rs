@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use protocol::swarm::{CopyIdentity, RestoreGroupRequest, SavedGroup, SavedVolume};
+use protocol::{
+    image_volume::VolumeOwner,
+    swarm::{CopyIdentity, PlaceUse, ProjectData, RestoreGroupRequest, SavedGroup, SavedVolume},
+};
 use rand::{SeedableRng, rngs::StdRng};
 
 use super::*;
@@ -341,4 +344,49 @@ fn pinned_service_of_the_project_comes_along_unless_it_has_other_volumes() {
 
     let change = restore_of(&tx, "down").pin_change(&tx, "a").unwrap();
     assert_eq!(change.companions(&tx, &[DATA.into()], &[]), ["web".into()].into());
+}
+
+/// Returns the saved group of a volume that the service `shop_pg`, which is not deployed, has had at `/pg`.
+fn awaited_group(volume: &str, is_of_image: bool) -> SavedGroup {
+    let awaited = PlaceUse {
+        project: "shop".into(),
+        service: "shop_pg".into(),
+        target: "/pg".into(),
+        place: volume.into(),
+        is_of_image,
+        ..Default::default()
+    };
+    let saved = SavedVolume { name: volume.into(), users: vec![MAIN.into()], ..Default::default() };
+
+    SavedGroup {
+        node_id: "a".into(),
+        volumes: vec![saved],
+        awaited_uses: vec![awaited],
+        ..Default::default()
+    }
+}
+
+#[test]
+fn anonymous_volume_of_compose_is_recorded_as_one_that_needs_a_mount() {
+    let mut tx = cluster();
+    let saved = awaited_group(&"a".repeat(64), false);
+    let restore = GroupRestore::new(&tx, saved.clone()).unwrap();
+
+    complete(&mut tx, &restore, "a");
+
+    assert_eq!(tx.project_data("shop").unwrap().uses, [saved.awaited_uses[0].to_volume_use()]);
+}
+
+#[test]
+fn volume_of_an_image_is_refused_if_its_service_will_get_other_volumes() {
+    let mut tx = cluster();
+    let reserved_service_ids = [("shop_pg".to_owned(), "later".to_owned())].into();
+    let data = ProjectData { reserved_service_ids, ..Default::default() };
+    tx.put_project_data("shop", Some(&data)).unwrap();
+    let volume = VolumeOwner::new("shop_pg", 1, "saved").volume_at("/pg");
+
+    let refusal =
+        GroupRestore::new(&tx, awaited_group(&volume, true)).err().expect("it is refused");
+
+    assert!(refusal.to_string().contains("deploy shop_pg"), "{refusal}");
 }

@@ -59,6 +59,9 @@ impl GroupRestore {
         view.check_upgraded().map_err(refused)?;
         saved.volumes.iter().try_for_each(|volume| check_name(&volume.name))?;
         paths::follow_places(view, &mut saved).map_err(refused)?;
+        for awaited in saved.awaited_uses.iter().filter(|one| saved.names().contains(&one.place)) {
+            uses::check_awaited(view, awaited).map_err(refused)?;
+        }
 
         let mut draft = Transaction::begin(view);
         bind_unknown_volumes(&mut draft, &saved)?;

@@ -86,30 +86,50 @@ fn recorded_use(project: &str, recorded: &DataUse, paths: &[ProjectPath]) -> Opt
     (!location.is_empty()).then(|| PlaceUse { place: location.clone(), subpath, ..base })
 }
 
-/// Records a restored volume of an image as `down` would have, so that the next `up` creates its service with that volume.
-pub(super) fn record_awaited(tx: &mut Transaction, awaited: &PlaceUse) -> Result<(), Error> {
-    let PlaceUse { project, service, target, place, .. } = awaited;
-    let mut data = tx.project_data(project).unwrap_or_default();
+/// Fails if the next `up` would not mount a restored anonymous volume: its service has had other data at that path, or will
+/// get another ID than the one in the name of the volume.
+pub(super) fn check_awaited(view: &View, awaited: &PlaceUse) -> Result<(), String> {
+    let restored = awaited.to_volume_use();
+    let DataUse { service, target, location, .. } = &restored;
+    let data = view.project_data(&awaited.project).unwrap_or_default();
 
-    let is_recorded = data.uses.iter().any(|one| one.service == *service && one.target == *target);
-    let has_other_id = match (data.next_service_id(service), VolumeOwner::of_volume(place)) {
+    let mut at_path = data.uses.iter().filter(|one| has_same_path(one, &restored));
+    let has_other_data = at_path.any(|one| !one.location.is_empty() && one.location != *location);
+
+    let owner = VolumeOwner::of_volume(location).filter(|_| awaited.is_of_image);
+    let has_other_id = match (data.next_service_id(service), owner) {
         (Some(id), Some(owner)) => id != owner.service_id,
         (None, _) | (_, None) => false,
     };
-    if is_recorded || has_other_id || tx.service_named(service).is_some() {
+
+    if !has_other_data && !has_other_id {
         return Ok(());
     }
+    Err(format!(
+        "{service} would get other data at {target}: deploy {service} with one replica and a volume \
+         there, and repeat the command with --replace"
+    ))
+}
 
-    data.uses.push(DataUse {
-        service: service.clone(),
-        target: target.clone(),
-        kind: Kind::ImageVolume.into(),
-        location: place.clone(),
-        subpath: Some(String::new()),
-    });
-    let declared = &mut data.images.entry(service.clone()).or_default().paths;
-    if !declared.contains(target) {
-        declared.push(target.clone());
+fn has_same_path(one: &DataUse, other: &DataUse) -> bool {
+    one.service == other.service && one.target == other.target
+}
+
+/// Records a restored anonymous volume as `down` would have, so that the next `up` creates its service with that volume.
+pub(super) fn record_awaited(tx: &mut Transaction, awaited: &PlaceUse) -> Result<(), Error> {
+    let restored = awaited.to_volume_use();
+    if tx.service_named(&restored.service).is_some() {
+        return Ok(());
     }
-    tx.put_project_data(project, Some(&data))
+    let mut data = tx.project_data(&awaited.project).unwrap_or_default();
+
+    // The files may not name the path. Until the new image is known, it is therefore taken to declare it.
+    let declared = &mut data.images.entry(restored.service.clone()).or_default().paths;
+    if !declared.contains(&restored.target) {
+        declared.push(restored.target.clone());
+    }
+
+    data.uses.retain(|one| !has_same_path(one, &restored));
+    data.uses.push(restored);
+    tx.put_project_data(&awaited.project, Some(&data))
 }
