@@ -3,6 +3,7 @@
 //! the name that it has had.
 
 pub mod compose;
+pub mod jobs;
 mod sharing;
 #[cfg(test)]
 mod tests;
@@ -75,6 +76,9 @@ pub fn assign(services: &mut [WrittenService], known: KnownVolumes<'_>) -> Vec<F
     }
     if !injected_bug!(ImageVolumesNotShared) {
         findings.extend(sharing::share_image_volumes(services, known));
+    }
+    for index in 0..services.len() {
+        jobs::mount_image_volumes(services, index, known);
     }
     findings.extend(services.iter().flat_map(|service| lost_with_canaries(&service.spec, known)));
     findings

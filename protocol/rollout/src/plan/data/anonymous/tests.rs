@@ -4,7 +4,7 @@ use protocol::{
     anonymous_volume::name_in_files,
     compose_project::keep_image_volumes,
     swarm::{DataUse, UsedPlace},
-    wire::{ContainerSpec, GlobalService, ReplicatedService, task_spec::Runtime},
+    wire::{ContainerSpec, GlobalService, ReplicatedJob, ReplicatedService, task_spec::Runtime},
 };
 
 use super::*;
@@ -287,4 +287,60 @@ fn new_service_takes_over_both_kinds_of_volumes_from_compose() {
 #[test]
 fn volumes_of_several_containers_of_compose_are_not_taken_over() {
     assert_eq!(volume_after_compose(Vec::new(), &["a".repeat(64), "b".repeat(64)]), None);
+}
+
+fn job() -> WrittenService {
+    let mut job = written("db", vec![]);
+    let once = ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+    job.spec.mode = Some(Mode::ReplicatedJob(once));
+    job.spec.container_mut().unwrap().labels.clear();
+    job
+}
+
+#[test]
+fn job_gets_a_lasting_volume_for_the_path_of_its_image() {
+    let first = assigned(vec![job()], &[], vec![]);
+
+    assert_eq!(volume(&first[0]), Some(in_files().source));
+    assert_eq!(assigned(vec![job()], &first, vec![]), first);
+}
+
+#[test]
+fn service_that_returns_as_a_job_keeps_the_volume_of_its_image() {
+    let recorded = DataUse {
+        service: "shop_db".into(),
+        target: PATH.into(),
+        kind: Kind::ImageVolume.into(),
+        location: of_image(),
+        ..Default::default()
+    };
+
+    let after = assigned(vec![job()], &[], vec![recorded]);
+
+    assert_eq!(volume(&after[0]), Some(of_image()));
+}
+
+#[test]
+fn scheduled_job_is_not_tied_to_a_node_by_its_image() {
+    let mut scheduled = job();
+    scheduled.spec.schedule.insert("cron".into(), "@daily".into());
+
+    assert_eq!(volume(&assigned(vec![scheduled], &[], vec![])[0]), None);
+}
+
+#[test]
+fn job_with_the_image_of_its_source_shares_the_volume() {
+    let image = ImagePaths { paths: vec![PATH.into()] };
+    let images = &["shop_db", "shop_backup"].map(|name| (name.to_owned(), image.clone())).into();
+    let mut backup = sharer(vec![]);
+    backup.spec.mode = job().spec.mode;
+    let mut services = vec![backup, written("db", vec![])];
+
+    let record = &ProjectData::default();
+    assign(
+        &mut services,
+        KnownVolumes { project: "shop", record, running: &Running::new(), images },
+    );
+
+    assert_eq!(volume(&services[0]), Some(in_files().source));
 }
