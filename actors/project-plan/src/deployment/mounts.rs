@@ -56,6 +56,7 @@ pub(super) fn replace_bind_mounts(
         found_paths: &checkout.found_paths,
         unused_data_paths: &checkout.unused_data_paths,
         cloned_folders: &checkout.cloned_folders,
+        images: &request.images,
         unselected: specs(&request.unselected_services).collect(),
     };
 

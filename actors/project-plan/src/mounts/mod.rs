@@ -36,7 +36,7 @@ use std::{
 use protocol::{
     finding::Finding,
     swarm::{
-        DirectMounts, FileUpload, FolderUpload, FoundPath, MountSource, NodeAnswers,
+        DirectMounts, FileUpload, FolderUpload, FoundPath, ImagePaths, MountSource, NodeAnswers,
         PreparationRefusal, ProjectRecord,
     },
     wire::{Mount, Node, ServiceSpec},
@@ -63,6 +63,8 @@ pub struct ProjectFolder<'p> {
     pub unused_data_paths: &'p [String],
     /// The other project folders on this machine of which this one is a clone.
     pub cloned_folders: &'p [String],
+    /// What the new images declare, by the names of their services, as far as that is known.
+    pub images: &'p BTreeMap<String, ImagePaths>,
     /// The services of the files that this deployment leaves out. They share sources and ports with the others.
     pub unselected: Vec<&'p ServiceSpec>,
 }

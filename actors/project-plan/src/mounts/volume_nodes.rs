@@ -25,6 +25,10 @@ impl MountPlanner<'_> {
 
     /// Returns the available nodes on which the replicas of a service have volumes of their image, and may go on running.
     pub(super) fn nodes_of_replicas(&self, spec: &ServiceSpec) -> BTreeSet<&str> {
+        if !self.keeps_volumes_of_image(spec) {
+            return BTreeSet::new();
+        }
+
         let last_slot = spec.replicas_max().unwrap_or_default();
         let slots = self.cluster.project.slot_nodes.get(spec.name()).into_iter().flatten();
         let filled = slots.filter(|(slot, _)| **slot <= last_slot);
@@ -33,6 +37,16 @@ impl MountPlanner<'_> {
         node_ids.retain(|id| self.node(id).is_some_and(Node::gets_tasks_now));
         node_ids.retain(|id| self.is_allowed_on(spec, id));
         node_ids
+    }
+
+    /// Whether the replicas of a service go on using any volume that an image has given them. An unknown image is taken to
+    /// declare the same as the last one.
+    fn keeps_volumes_of_image(&self, spec: &ServiceSpec) -> bool {
+        let Some(image) = self.project.images.get(spec.name()) else { return true };
+        let Some(task) = &spec.task else { return false };
+
+        image.paths.iter().any(|path| !task.has_mount_at(path))
+            || task.binding_mounts().any(|mount| spec.has_inherited(mount))
     }
 
     /// Returns the known node of the volumes of a service, if there is exactly one.

@@ -5,6 +5,7 @@ mod execute;
 mod keys;
 mod order;
 mod remove;
+mod replicas;
 mod volumes;
 
 use protocol::{

@@ -11,7 +11,9 @@ use protocol::{
 };
 use rollout::{
     compare::named_image,
-    plan::data::anonymous::{KnownVolumes, WrittenService, assign, compose::take_over},
+    plan::data::anonymous::{
+        KnownVolumes, WrittenService, assign, compose::take_over, jobs::is_one_shot,
+    },
     planner::Running,
 };
 use swarm_client::{
@@ -99,6 +101,14 @@ impl<'p> AnonymousPaths<'p> {
         AssignedVolumes { services, findings }
     }
 
+    /// Whether one of the new `images` lacks a volume of the last one, which may have decided the node of its service.
+    pub(super) fn lacks_declared_path(&self, images: &BTreeMap<String, ImagePaths>) -> bool {
+        images.iter().any(|(service, image)| {
+            let last = self.record.images.get(service);
+            last.is_some_and(|last| last.paths.iter().any(|path| !image.declares(path)))
+        })
+    }
+
     /// Fails if a selected service would leave data behind, and the flags do not accept that.
     pub(super) fn check(&self, assigned: &AssignedVolumes, stack: &Stack) -> Result<(), Error> {
         let acceptance = &self.options.acceptance;
@@ -114,8 +124,8 @@ impl<'p> AnonymousPaths<'p> {
         accept::check(&Vec::from_iter(harms), &acceptance.harms.codes)
     }
 
-    /// Returns what the images of a prepared stack declare. Where the `assumed` volumes, `volumes_from` or canaries depend
-    /// on that and this machine cannot tell, a node is asked.
+    /// Returns what the images of a prepared stack declare. Where the `assumed` volumes, `volumes_from`, canaries or a job
+    /// depend on that and this machine cannot tell, a node is asked.
     pub(super) async fn images(
         &self,
         client: &Client,
@@ -132,7 +142,10 @@ impl<'p> AnonymousPaths<'p> {
             let name = written.spec.name();
             let mut sources = self.written.iter().flat_map(|service| &service.sources);
             let is_shared = sources.any(|source| source.service == name);
-            let is_needed = written != assigned || is_shared || written.spec.uses_canaries();
+            let is_needed = written != assigned
+                || is_shared
+                || written.spec.uses_canaries()
+                || is_one_shot(&written.spec);
 
             if let Some(service) = stack.service(name)
                 && is_needed

@@ -32,7 +32,7 @@ use std::collections::BTreeMap;
 use compose::Stack;
 use protocol::{
     finding::Finding,
-    swarm::{DataFacts, GetStackResponse, PrepareRequest, ProjectFacts},
+    swarm::{DataFacts, GetStackResponse, ImagePaths, PrepareRequest, ProjectFacts},
     wire::Service,
 };
 use rollout::plan::keep_one_writer;
@@ -98,7 +98,7 @@ pub(super) fn check_reading(stack: &Stack, running: &[Service]) -> Result<(), Er
 ///
 /// An anonymous path is a path in a container that gets a volume without a name, as with `VOLUME /data` in a Dockerfile.
 /// The mounts depend on those paths, but are planned before the images are built. So the first pass assumes the paths of
-/// the last deployment, and a second pass follows if the real images need other volumes, or if the nodes have reported
+/// the last deployment, and a second pass follows if the real images have other volumes, or if the nodes have reported
 /// volumes of Docker Compose.
 pub(super) async fn prepare(
     client: &mut Client,
@@ -120,8 +120,16 @@ pub(super) async fn prepare(
     let no_images_yet = BTreeMap::new();
     let assumed_volumes = anonymous.assign(&no_images_yet);
     assumed_volumes.apply(stack, findings);
-    let mut prepared =
-        Box::pin(prepare_project(client, stack, running, stored, options, findings)).await?;
+    let mut prepared = Box::pin(prepare_project(
+        client,
+        stack,
+        running,
+        stored,
+        &no_images_yet,
+        options,
+        findings,
+    ))
+    .await?;
 
     anonymous.take_over_from_compose(&prepared);
 
@@ -129,12 +137,13 @@ pub(super) async fn prepare(
     let images = Box::pin(anonymous.images(client, stack, &prepared.facts, &known_volumes)).await?;
     let needed_volumes = anonymous.assign(&images);
     anonymous.check(&needed_volumes, stack)?;
-    if needed_volumes != assumed_volumes {
+    if needed_volumes != assumed_volumes || anonymous.lacks_declared_path(&images) {
         *stack = *stack_as_written;
         findings.truncate(earlier_findings_count);
         needed_volumes.apply(stack, findings);
         prepared =
-            Box::pin(prepare_project(client, stack, running, stored, options, findings)).await?;
+            Box::pin(prepare_project(client, stack, running, stored, &images, options, findings))
+                .await?;
     }
 
     // The leader judges by these too whether an image takes volumes away.
@@ -150,12 +159,13 @@ pub(super) async fn prepare(
 /// the facts that the leader needs for its plan. Fails if the deployment would use the wrong data or lose some.
 ///
 /// `running` are the deployed services, and `stored` is what the leader has kept from earlier deployments. The caller has
-/// already added the volumes without a name to the specs.
+/// already added the volumes without a name to the specs. `known_images` has what an earlier pass has found out.
 async fn prepare_project(
     client: &mut Client,
     stack: &mut Stack,
     running: &[Service],
     stored: &GetStackResponse,
+    known_images: &BTreeMap<String, ImagePaths>,
     options: &DeployOptions,
     findings: &mut Vec<Finding>,
 ) -> Result<PreparedProject, Error> {
@@ -179,6 +189,7 @@ async fn prepare_project(
 
     // Plan how each mounted path reaches its service: directly, as a secret, or as a folder that is sent.
     let mut request = preparation::request(stack, &local, stored, options);
+    request.images.clone_from(known_images);
     let plan = Box::pin(preparation::apply(client, stack, &mut request, findings)).await?;
     if let Some(found) = request.answers.as_mut().and_then(|answers| answers.found.as_mut()) {
         // `up -V` asks for empty volumes in place of those of Compose.
