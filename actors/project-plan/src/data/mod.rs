@@ -24,6 +24,8 @@ use rollout::{
     planner::Running,
 };
 
+pub use self::unbound::record_removed_service;
+
 /// How many places with data that was left behind a record lists.
 const LEFT_USES_MAX: usize = 100;
 
@@ -119,7 +121,7 @@ pub fn plan_data(
 }
 
 /// Adds what the cluster remembers of the images that the client has not described, as in a rollback.
-fn with_earlier_images(
+pub(crate) fn with_earlier_images(
     facts: &DataFacts,
     wanted: &[&ServiceSpec],
     cluster: &DataSnapshot,

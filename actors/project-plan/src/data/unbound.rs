@@ -134,6 +134,30 @@ pub(super) fn record_removal(record: &mut ProjectData, running: &Running, cluste
     }
 }
 
+/// Records the volumes that one service has from its image, before it is removed from a project that stays deployed. A preview
+/// reserves no ID, because its deployer could never end the reservation.
+pub fn record_removed_service(record: &mut ProjectData, service: &Service, cluster: &DataSnapshot) {
+    let Some(spec) = &service.spec else { return };
+    let name = spec.name();
+    let Some(image) = cluster.image_of(name) else { return };
+    if !cluster.image_volumes.contains_key(name) || !record.disposable_by.is_empty() {
+        return;
+    }
+
+    // The uses of a single replica have its ID in the names of their volumes.
+    if record.image_uses(name).next().is_none() {
+        record.reserved_service_ids.insert(name.to_owned(), service.id.clone());
+    }
+    record.images.insert(name.to_owned(), image.clone());
+    record.programs.insert(name.to_owned(), program_of(spec).to_owned());
+
+    record.unbound_uses.retain(|one| one.service != name);
+    record.unbound_uses.extend(uses_of(service, cluster));
+    if let Some(node_ids) = cluster.slot_nodes.get(name) {
+        record.slot_nodes.insert(name.to_owned(), SlotNodes { node_ids: node_ids.clone() });
+    }
+}
+
 /// Returns a spec with the replicas that it has when it runs. A stopped service has none, and would pass for one that is bound.
 pub(super) fn started(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();

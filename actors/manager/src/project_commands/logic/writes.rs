@@ -21,7 +21,7 @@ use crate::{
         },
         validate::ValidService,
     },
-    stacks::logic::submit::forget,
+    stacks::logic::{data_record, submit::forget},
 };
 
 /// Stops, starts or restarts the service of a step. Returns the version of its spec.
@@ -60,7 +60,7 @@ pub(crate) fn remove(
     CommandRights::new(tx, command).check_step(step)?;
 
     match kind {
-        RemovedKind::Service => service::remove(tx, &step.id),
+        RemovedKind::Service => data_record::remove_service(tx, &step.id),
         RemovedKind::Revisions => Ok(forget(tx, &step.name)?),
         RemovedKind::Secret => secret::remove(tx, &step.id),
         RemovedKind::Config => config::remove(tx, &step.id),

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actors_placement::bindings::of_volume;
+use actors_placement::bindings::{image_volumes::kept_by_service, of_volume};
 use actors_state::store::{self, Transaction, View};
 use project_plan::{
-    data::{record_after_removal, review_data},
+    data::{record_after_removal, record_removed_service, review_data},
     protection::protected_volumes,
 };
 use prost::Message;
@@ -15,10 +15,10 @@ use protocol::{
     swarm::{DataUse, ProjectData, Stack},
     wire::ServiceSpec,
 };
-use rollout::planner::Running;
+use rollout::{NAMESPACE_LABEL, planner::Running};
 
 use super::{chores, data_snapshot, observe};
-use crate::control::Error;
+use crate::control::{Error, logic::service};
 
 /// The largest encoded record. That is room for about 2,000 mounts.
 pub(in crate::stacks) const RECORD_BYTES_MAX: usize = 256 << 10;
@@ -155,7 +155,25 @@ pub(super) fn note_removal(tx: &mut Transaction, project: &str) -> Result<(), st
     store_remains(tx, project, &running)
 }
 
-/// Drops a deleted volume from the records of removed projects, so that those of previews do not pile up.
+/// Removes a service. One of a project gets the volumes of its image back when it is created again.
+pub fn remove_service(tx: &mut Transaction, id: &str) -> Result<(), Error> {
+    let removed = service::get(tx, id)?.clone();
+
+    // Once the revisions of a project are gone, `note_removal` has recorded all its services.
+    if let Some(project) = removed.spec.label(NAMESPACE_LABEL)
+        && removed.spec.is_of_project()
+        && tx.state_version::<Stack>(project).is_some()
+        && !kept_by_service(tx, &removed).is_empty()
+        && let Some(mut record) = tx.project_data(project)
+    {
+        let cluster = data_snapshot::of_service(tx, &removed);
+        record_removed_service(&mut record, &removed.to_wire_without_history(), &cluster);
+        store_or_warn(tx, project, &record)?;
+    }
+    service::remove(tx, id)
+}
+
+/// Drops a deleted volume from the records of removed projects and services, so that those of previews do not pile up.
 pub fn note_deleted_volume(tx: &mut Transaction, volume: &str) -> Result<(), store::Error> {
     forget_left_volume(tx, volume)?;
     forget_per_node_volume(tx, volume)?;
@@ -164,9 +182,9 @@ pub fn note_deleted_volume(tx: &mut Transaction, volume: &str) -> Result<(), sto
     let is_named_after = |id: &str| owner.is_some_and(|owner| owner.service_id == id);
     let is_concerned = |project: &&str| {
         let record = tx.project_data(project).unwrap_or_default();
-        let has_volume = data_snapshot::volumes_in(&record).any(|own| own == volume)
-            || record.reserved_service_ids.values().any(|id| is_named_after(id));
-        has_volume && is_removed(tx, project)
+        let has_volume = data_snapshot::volumes_in(&record).any(|own| own == volume);
+        let has_reservation = record.reserved_service_ids.values().any(|id| is_named_after(id));
+        has_reservation || (has_volume && is_removed(tx, project))
     };
 
     let projects = tx.project_names().into_iter().filter(is_concerned);
@@ -175,7 +193,9 @@ pub fn note_deleted_volume(tx: &mut Transaction, volume: &str) -> Result<(), sto
         record.reserved_service_ids.retain(|_, id| !is_named_after(id));
         tx.put_project_data(&project, Some(&record))?;
 
-        store_remains(tx, &project, &Running::new())?;
+        if is_removed(tx, &project) {
+            store_remains(tx, &project, &Running::new())?;
+        }
     }
     Ok(())
 }

@@ -6,15 +6,11 @@ use protocol::swarm::{RolloutStep, Stack};
 use rollout::planner::Planner;
 
 use super::{
-    observe,
+    data_record, observe,
     rights::AuthorRights,
     service_write::{rewrite_service, spec_to_write},
 };
-use crate::control::{
-    Error,
-    logic::service::{self, UpdateKind},
-    validate::ValidService,
-};
+use crate::control::{Error, logic::service::UpdateKind, validate::ValidService};
 
 /// Executes a removal that names a successor. If the successor cannot get the routes, the old service keeps them.
 pub(super) fn hand_over(
@@ -40,7 +36,7 @@ fn write_both(
     now: Timestamp,
 ) -> Result<(), Error> {
     if observe::service(tx, removal).is_some() {
-        service::remove(tx, &removal.service_id)?;
+        data_record::remove_service(tx, &removal.service_id)?;
     }
     if injected_bug!(HandoverLeftToClient) {
         return Ok(());

@@ -19,7 +19,7 @@ use actors_manager::control::{
     },
     validate::{self, ValidCluster, ValidService},
 };
-use actors_manager::stacks::logic::service_harms::ServiceChange;
+use actors_manager::stacks::logic::{data_record, service_harms::ServiceChange};
 use actors_runtime::environment::Clock;
 use actors_state::store::{Store, Transaction, View};
 use node_transport::identity::RootSigner;
@@ -337,7 +337,7 @@ impl control_server::Control for Control {
         request: Request<wire::RemoveServiceRequest>,
     ) -> ControlResult<wire::RemoveServiceResponse> {
         let id = request.into_inner().service_id;
-        self.write(move |transaction| service::remove(transaction, &id)).await?;
+        self.write(move |transaction| data_record::remove_service(transaction, &id)).await?;
         Ok(Response::new(wire::RemoveServiceResponse {}))
     }
 
