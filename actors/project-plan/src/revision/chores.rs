@@ -7,8 +7,8 @@ use protocol::{
     local_volume::ArchiveChecksum,
     remedy,
     swarm::{
-        ArchivePart, DeferredOrder, DeployStackRequest, ImportVolumeRequest, LocalVolume,
-        ProjectFacts, RolloutChores, VolumeRenewal,
+        ArchivePart, DataFacts, DeferredOrder, DeployStackRequest, ImportVolumeRequest,
+        LocalVolume, ProjectFacts, RolloutChores, VolumeRenewal,
     },
     wire::{Service, ServiceSpec, Task},
 };
@@ -18,7 +18,10 @@ use rollout::{
     plan::{ClusterFacts, wanted_specs},
 };
 
-use crate::data::renewal::{hidden_paths, renewal_of, users_of};
+use crate::data::{
+    renewal::{hidden_paths, renewal_of, users_of},
+    with_earlier_images,
+};
 
 /// Returns the "chores" of a deployment, which are what the leader does beside writing specs: it empties ("renews")
 /// volumes, overwrites files in volumes with uploaded ones, deletes unused secrets and configs, and sets the update
@@ -35,6 +38,13 @@ pub(super) fn plan(
         overwrites: project.overwrites.clone(),
         prunes_payloads: project.prunes_payloads,
         ..Default::default()
+    };
+
+    let can_restart = |sharer: &str| {
+        project.services.contains_key(sharer)
+            && wanted_specs(request).any(|wanted| wanted.name() == sharer)
+            && !cluster.protected_services.contains(sharer)
+            && check_renewal(sharer, cluster).is_ok()
     };
 
     for spec in wanted_specs(request) {
@@ -58,7 +68,7 @@ pub(super) fn plan(
             }
             chores.renewals.push(VolumeRenewal { service, volumes, keeps_running: false });
         } else if let Some(renewal) =
-            renewal_for_new_image(spec, request, project, cluster, findings)
+            renewal_for_new_image(spec, project, cluster, can_restart, findings)
         {
             chores.renewals.extend(stops_of_sharers(&renewal, cluster));
             chores.renewals.push(renewal);
@@ -70,22 +80,39 @@ pub(super) fn plan(
     Ok(chores)
 }
 
+/// Returns the chores of a rollback to some specs, which renew the volumes of the replicas that it creates again. No client
+/// searches the restored images, so each is taken to have files where the last searched image of its service has them.
+pub(super) fn of_rollback(
+    restored: &[&ServiceSpec],
+    cluster: &ClusterFacts<'_>,
+    findings: &mut Vec<Finding>,
+) -> RolloutChores {
+    let mut facts = ProjectFacts::default();
+    for (service, filled) in &cluster.data.record.filled_paths {
+        facts.services.entry(service.clone()).or_default().filled_paths.clone_from(&filled.paths);
+    }
+    let data = with_earlier_images(&DataFacts::default(), restored, &cluster.data);
+    facts.data = Some(Box::new(data));
+
+    // A rollback gives new tasks only to the services whose specs differ.
+    let can_restart = |_sharer: &str| false;
+    let mut renewals = Vec::new();
+    for spec in restored.iter().filter(|spec| !spec.is_placeholder()) {
+        renewals.extend(renewal_for_new_image(spec, &facts, cluster, can_restart, findings));
+    }
+
+    RolloutChores { is_preparing: !renewals.is_empty(), renewals, ..Default::default() }
+}
+
 /// Returns the renewal that no flag has asked for. Adds a finding for each of its volumes, and for each path at which
 /// the service does not get the files of its new image.
 fn renewal_for_new_image(
     spec: &ServiceSpec,
-    request: &DeployStackRequest,
     facts: &ProjectFacts,
     cluster: &ClusterFacts<'_>,
+    can_restart: impl Fn(&str) -> bool,
     findings: &mut Vec<Finding>,
 ) -> Option<VolumeRenewal> {
-    let can_restart = |sharer: &str| {
-        facts.services.contains_key(sharer)
-            && wanted_specs(request).any(|wanted| wanted.name() == sharer)
-            && !cluster.protected_services.contains(sharer)
-            && check_renewal(sharer, cluster).is_ok()
-    };
-
     // Docker would not continue the rollout.
     let renewal = if cluster.has_docker_manager() {
         None

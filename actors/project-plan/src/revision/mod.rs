@@ -20,8 +20,8 @@ use protocol::{
     finding::Finding,
     harm,
     swarm::{
-        DataFacts, DeployStackRequest, MountedFiles, ProjectFacts, ReplaceCause, RolloutChores,
-        RolloutOptions, RolloutStep, StackService, rollout_options::Wait,
+        DataFacts, DeployStackRequest, MountedFiles, ProjectData, ProjectFacts, ReplaceCause,
+        RolloutChores, RolloutOptions, RolloutStep, StackService, rollout_options::Wait,
     },
     wire::ServiceSpec,
 };
@@ -97,7 +97,7 @@ impl Plan {
         findings.extend(advice(&wanted, &facts, cluster));
 
         // Find the dangers to data, also to that of the deployed services which stay without being in the request.
-        let data_facts = facts.data.unwrap_or_default();
+        let data_facts = facts.data.take().unwrap_or_default();
         findings.extend(harms_of_specs(&wanted, &data_facts, cluster));
         let staying = staying_services(&request, &data_facts, cluster);
         let mut data =
@@ -110,6 +110,7 @@ impl Plan {
             &data_facts,
             &cluster.data,
         );
+        record_filled_paths(&mut data.record, &wanted, &facts, cluster);
 
         let pruning = Pruning::of_request(&request);
         let plan = Self {
@@ -162,6 +163,22 @@ impl Plan {
             ..Self::default()
         };
         plan.completed(options, cluster, consequences::Occasion::Rollback)
+    }
+
+    /// Lets a rollback renew the anonymous volumes of the replicas that it creates again, as a deployment does. An automatic
+    /// rollback does not, because it returns to the replicas that have just run.
+    pub fn renew_outdated_volumes(&mut self, cluster: &ClusterFacts<'_>) {
+        let specs =
+            Vec::from_iter(self.services.iter().filter_map(|service| service.spec.as_ref()));
+        self.chores = chores::of_rollback(&specs, cluster, &mut self.findings);
+
+        data::renewal::record_first_images(
+            &mut self.data.record,
+            &specs,
+            &self.chores.renewals,
+            &DataFacts::default(),
+            &cluster.data,
+        );
     }
 
     /// Adds the order of the writes, and the findings about their consequences.
@@ -221,6 +238,28 @@ fn check_request(
 
     findings.extend(database_ports::newly_opened(request, cluster));
     Ok(findings)
+}
+
+/// Records what the client has found in the images that it has searched, because a rollback searches none.
+fn record_filled_paths(
+    record: &mut ProjectData,
+    wanted: &[&ServiceSpec],
+    facts: &ProjectFacts,
+    cluster: &ClusterFacts<'_>,
+) {
+    for spec in wanted.iter().filter(|spec| !spec.is_placeholder()) {
+        let Some(found) = facts.services.get(spec.name()) else { continue };
+        let deployed = cluster.deployed_spec(spec.name()).filter(|old| !old.is_placeholder());
+        let searched = spec.paths_to_search(&cluster.data.record, deployed);
+
+        let filled = &mut record.filled_paths.entry(spec.name().to_owned()).or_default().paths;
+        filled.retain(|path| !searched.contains(path));
+        filled.extend(searched.into_iter().filter(|path| found.filled_paths.contains(path)));
+    }
+
+    let ProjectData { filled_paths, last_images, .. } = record;
+    filled_paths
+        .retain(|service, filled| !filled.paths.is_empty() && last_images.contains_key(service));
 }
 
 /// Returns the findings about groups and about variables that have lost their values.

@@ -51,6 +51,7 @@ impl Submission {
             request.options,
             &cluster,
         );
+        submission.plan.renew_outdated_volumes(&cluster);
         submission.plan.findings.extend(restoration.findings);
 
         submission.plan.check_harms(request.accepted).map_err(Error::FailedPrecondition)?;
