@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, fmt};
 use protocol::{
     finding::{Finding, FindingCode},
     fitness::Fitness,
+    image_volume::VolumeOwner,
     swarm::DataFacts,
     wire::{Node, ServiceSpec, port_config::PublishMode},
 };
@@ -51,6 +52,7 @@ impl fmt::Display for Obstacle {
 struct Deployment<'d> {
     wanted: &'d [&'d ServiceSpec],
     facts: &'d DataFacts,
+    running: &'d Running,
     cluster: &'d DataSnapshot,
 }
 
@@ -61,7 +63,7 @@ pub(super) fn find(
     running: &Running,
     cluster: &DataSnapshot,
 ) -> Vec<Finding> {
-    let deployment = Deployment { wanted, facts, cluster };
+    let deployment = Deployment { wanted, facts, running, cluster };
     let mut findings = Vec::new();
 
     for spec in wanted.iter().filter(|spec| cluster.slot_nodes.contains_key(spec.name())) {
@@ -90,8 +92,12 @@ impl Deployment<'_> {
                 }
             }
         }
-        let (replica, obstacle) =
-            displaced.into_iter().min_by_key(|(_, obstacle)| obstacle.asks_to_spread())?;
+        let needs_no_flag = |replica: &Replica<'_>, obstacle: &Obstacle| {
+            obstacle.asks_to_spread() || self.has_empty_volumes(spec, replica)
+        };
+        let (replica, obstacle) = displaced
+            .into_iter()
+            .min_by_key(|(replica, obstacle)| needs_no_flag(replica, obstacle))?;
 
         let statement = format!(
             "replica {} would leave {} because of {obstacle}, and its data in {path} stays behind \
@@ -104,9 +110,25 @@ impl Deployment<'_> {
         let finding =
             FindingCode::DataLeftBehind.of_service(spec.name(), statement).with_remedy(remedy);
 
-        let is_asked_for =
-            obstacle.asks_to_spread() || self.facts.leaving_services.contains(&finding.subject);
+        let is_asked_for = needs_no_flag(replica, &obstacle)
+            || self.facts.leaving_services.contains(&finding.subject);
         Some(if is_asked_for { finding } else { finding.as_harm() })
+    }
+
+    /// Whether the node of a replica has found no file in any of the volumes that the image has given to it.
+    fn has_empty_volumes(&self, spec: &ServiceSpec, replica: &Replica<'_>) -> bool {
+        let service = spec.name();
+        let deployed_id = self.running.get(service).map(|deployed| deployed.id.as_str());
+        let Some(id) = deployed_id.or(self.cluster.record.next_service_id(service)) else {
+            return false;
+        };
+        let Some((image, task)) = self.cluster.image_of(service).zip(spec.task.as_ref()) else {
+            return false;
+        };
+
+        let owner = VolumeOwner::new(service, replica.slot, id);
+        let mut paths = image.paths.iter().filter(|path| !task.has_mount_at(path));
+        paths.all(|path| self.facts.empty_paths.contains(&owner.volume_at(path)))
     }
 
     /// Returns a path at which the replicas of a spec go on using volumes of their image, without being bound to them.
@@ -291,6 +313,20 @@ mod tests {
 
         cluster.nodes[1].spec.get_or_insert_default().set_availability(Availability::Drain);
         assert!(!is_refused(&[&database_on_n1()], &cluster));
+    }
+
+    #[test]
+    fn constraint_needs_no_flag_if_all_displaced_replicas_have_empty_volumes() {
+        let mut cluster = cluster("n2", "n2");
+        cluster.record.reserved_service_ids.insert(DB.into(), "x7k".into());
+        let mut facts = DataFacts::default();
+
+        for (slot, needs_flag) in [(1, true), (2, false)] {
+            facts.empty_paths.push(VolumeOwner::new(DB, slot, "x7k").volume_at("/data"));
+            let findings = find(&[&database_on_n1()], &facts, &Running::new(), &cluster);
+
+            assert_eq!(findings[0].is_harm, needs_flag);
+        }
     }
 
     #[test]

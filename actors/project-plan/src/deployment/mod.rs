@@ -6,6 +6,7 @@ mod mounts;
 mod places;
 mod questions;
 mod rollback;
+mod volume_questions;
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,9 @@ use protocol::{
 };
 use rollout::plan::{keep_one_writer, keep_one_writer_on_file_server};
 
-pub use self::{questions::NodeQuestions, rollback::restore_sent_folders};
+pub use self::{
+    questions::NodeQuestions, rollback::restore_sent_folders, volume_questions::volume_questions,
+};
 use crate::{DeployedProject, deployed::spec_of, mounts::observe_tasks};
 
 /// The plan for the mounts of a project.

@@ -37,6 +37,30 @@ impl NodeCalls {
         names
     }
 
+    /// Says whether some paths in volumes have files. Leaves out those for which their own node gives no answer.
+    pub async fn find_files_in_volumes(
+        &self,
+        view: &View,
+        paths_by_node: &BTreeMap<String, BTreeSet<String>>,
+    ) -> BTreeMap<String, bool> {
+        let mut questions = Vec::new();
+        for (node_id, paths) in paths_by_node {
+            if let Some(node) = view.node(&node_id.as_str().into()).filter(|node| can_answer(node))
+            {
+                let volume_paths = paths.iter().map(|path| (path.clone(), false)).collect();
+                questions
+                    .push((node.id.clone(), NodeObjects { volume_paths, ..Default::default() }));
+            }
+        }
+
+        let mut found = BTreeMap::new();
+        for (node_id, answer) in self.ask(view, questions.into_iter()).await {
+            let asked = &paths_by_node[node_id.as_str()];
+            found.extend(answer.volume_paths.into_iter().filter(|(path, _)| asked.contains(path)));
+        }
+        found
+    }
+
     /// Returns the nodes whose engines have each of some networks. A Docker node cannot join one, and so counts as lacking it.
     pub async fn find_networks(
         &self,

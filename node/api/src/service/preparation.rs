@@ -107,6 +107,9 @@ async fn ask_nodes(
         answers.folder_states.insert(path, state.into());
     }
 
+    let volume_paths = preparation::volume_questions(view, request);
+    answers.volume_paths = volumes.node_calls().find_files_in_volumes(view, &volume_paths).await;
+
     // Both searches ask every node, so a node that hangs delays the deployment only once.
     let specs = Vec::from_iter(request.services.iter().filter_map(|service| service.spec.as_ref()));
     let finding_data = Box::pin(calls.find_unrecorded_data(request, warnings));

@@ -1,6 +1,7 @@
 //! The volumes of this node: those of the cluster, and the local ones of both executors.
 
 mod archive;
+mod contents;
 mod end_mark;
 mod foreign;
 mod identity;
@@ -280,10 +281,13 @@ impl NodeStorage for NodeVolumes {
     }
 
     fn find_in_engine(&self, wanted: NodeObjects) -> StorageFuture<NodeObjects> {
-        let containers = self.containers.clone();
+        let volumes = self.clone();
         Box::pin(async move {
-            let Some(containers) = containers else { return Ok(NodeObjects::default()) };
-            containers.find_objects(wanted).await
+            let Some(containers) = &volumes.containers else { return Ok(NodeObjects::default()) };
+
+            let volume_paths =
+                volumes.find_files(wanted.volume_paths.keys().cloned().collect()).await;
+            Ok(NodeObjects { volume_paths, ..containers.find_objects(wanted).await? })
         })
     }
 

@@ -65,7 +65,7 @@ impl VolumeMeter {
 }
 
 /// Whether the files of a volume are in its folder. A driver or its options mount them there only during their use.
-fn is_plain(volume: &LocalVolume) -> bool {
+pub(super) fn is_plain(volume: &LocalVolume) -> bool {
     volume.driver == "local" && volume.options.is_empty()
 }
 

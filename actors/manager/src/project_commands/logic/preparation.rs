@@ -108,6 +108,16 @@ pub fn volumes_beside_networks(
     names.into_iter().filter(|name| is_name(name)).collect()
 }
 
+/// Returns the paths in volumes for which the plan must know whether they have files, by the IDs of their nodes.
+pub fn volume_questions(
+    view: &View,
+    request: &PrepareRequest,
+) -> BTreeMap<String, BTreeSet<String>> {
+    let project = snapshot::take_for_deployment(view, request);
+
+    project_plan::deployment::volume_questions(request, &project)
+}
+
 /// Plans a request that has passed [`check`].
 pub fn prepare(view: &View, request: PrepareRequest, random: &mut impl Rng) -> PreparedDeployment {
     let mut project = snapshot::take_for_deployment(view, &request);

@@ -230,5 +230,11 @@ fn set_path_facts(request: &mut DeployStackRequest, prepared: PreparedDeployment
     data.moved_folders = prepared.moved_folders;
     data.replaced_paths = prepared.replaced_paths;
     data.empty_paths = prepared.empty_paths;
-    data.found = prepared.preparation.answers.and_then(|answers| answers.found);
+
+    let answers = prepared.preparation.answers.unwrap_or_default();
+    data.found = answers.found;
+    for (path, has_files) in answers.volume_paths {
+        let paths = if has_files { &mut data.filled_paths } else { &mut data.empty_paths };
+        paths.push(path);
+    }
 }

@@ -15,7 +15,7 @@ use protocol::{
 
 use super::{
     DataSnapshot,
-    uses::{ServiceMounts, is_below, is_part_of, is_same_place, program_of},
+    uses::{ServiceMounts, is_below, is_part_of, is_same_place, mounted_path, program_of},
 };
 
 /// A path that starts without its data.
@@ -285,21 +285,21 @@ impl<'d> LeftData<'d> {
             && is_named_like_configuration(&self.old.target)
     }
 
-    /// Whether the path gives up a folder in which the client has found nothing.
+    /// Whether the path gives up a folder or a volume in which nothing was found.
     fn is_empty(&self, facts: &DataFacts) -> bool {
         self.cause != LossCause::ReplacedFolder && facts.empty_paths.contains(&self.old.location)
     }
 
-    /// Whether a new mount covers only a path at which the client has found nothing.
+    /// Whether a new mount covers only a path at which nothing was found.
     pub fn hides_nothing(&self, facts: &DataFacts) -> bool {
         matches!(self.cause, LossCause::MountBelow | LossCause::CoverBelow)
             && self.lies_over_any(&facts.empty_paths)
     }
 
-    /// Whether the path stands for one of these paths of a node within the old place.
+    /// Whether the path stands for one of these paths of a node or a volume within the old place.
     fn lies_over_any(&self, paths: &[String]) -> bool {
         let Ok(inner) = Path::new(self.path).strip_prefix(&self.old.target) else { return false };
-        let covered = Path::new(&self.old.location).join(inner);
+        let covered = mounted_path(self.old).join(inner);
 
         paths.iter().any(|path| Path::new(path) == covered)
     }
