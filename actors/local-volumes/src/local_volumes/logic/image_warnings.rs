@@ -1,5 +1,7 @@
 //! Warns where the data in a volume that an image declares is not where an operator would expect it.
 
+use std::sync::Arc;
+
 use actors_loops::orchestrator::task::is_wanted;
 use actors_placement::bindings::{
     MAIN, binding,
@@ -8,7 +10,12 @@ use actors_placement::bindings::{
     users_on,
 };
 use actors_state::store::View;
-use protocol::{objects::Service, remedy, swarm::Sticky};
+use protocol::{
+    objects::{Service, Task},
+    remedy,
+    swarm::Sticky,
+    wire::Mount,
+};
 
 /// Returns the warnings about the volumes of a service's image. The first slot stands for all.
 pub(crate) fn of_service(view: &View, service: &Service) -> Vec<String> {
@@ -18,8 +25,66 @@ pub(crate) fn of_service(view: &View, service: &Service) -> Vec<String> {
         warnings.extend(lost_with_task(view, service));
     } else {
         warnings.extend(unbound_by_scaling(view, service));
+        warnings.extend(started_elsewhere(view, service));
     }
+    warnings.extend(outdated_by_scaling(view, service));
     warnings
+}
+
+/// Names a replica of a project whose task has started on another node than the one before it, as after the loss of a node.
+fn started_elsewhere(view: &View, service: &Service) -> Option<String> {
+    let has_run = |task: &&Arc<Task>| {
+        task.running_since != 0 && task.spec.instructions().keeps_image_volumes()
+    };
+
+    let wanted =
+        view.tasks_of_service(&service.id).filter(|task| task.slot != 0 && is_wanted(task));
+    for task in wanted.filter(has_run) {
+        let in_slot = view.tasks_in_slot(&service.id, task.slot).filter(has_run);
+        let earlier = in_slot.filter(|other| other.created_index < task.created_index);
+        let Some(last) = earlier.max_by_key(|other| other.created_index) else { continue };
+
+        if last.node_id != task.node_id
+            && let Some(volume) = image_volumes::kept(view, service, &last.spec, last.slot).first()
+        {
+            return Some(format!(
+                "replica {} has started without its data in {}, which stays on {} in volume {}: \
+                 with `sticky: require` under x-swarm, replicas wait for the volumes of their image",
+                task.slot,
+                volume.path,
+                view.node_name(last.node_id.as_str()),
+                volume.name
+            ));
+        }
+    }
+    None
+}
+
+/// Warns if the last update has brought back a replica whose anonymous volume hides the files of the present image. Only
+/// a deployment or a rollback of the project can renew that volume.
+fn outdated_by_scaling(view: &View, service: &Service) -> Option<String> {
+    let spec = &*service.spec;
+    let previous = service.previous_spec.as_deref()?;
+    if spec.mode == previous.mode || !spec.is_of_project() {
+        return None;
+    }
+
+    let record = view.project_data(&spec.facts().project)?;
+    let filled = record.filled_paths.get(spec.name())?;
+    let is_outdated = |mount: &&Mount| {
+        spec.volumes_in_slots(mount).iter().any(|volume| {
+            record.first_images.contains_key(volume)
+                && spec.is_outdated_for_new_replica(mount, volume, &record, Some(previous))
+        })
+    };
+
+    let mounts = spec.renewable_mounts(&record).into_iter();
+    let mount = mounts.filter(|mount| filled.paths.contains(&mount.target)).find(is_outdated)?;
+    Some(format!(
+        "a new replica has the files of an earlier image in {}: to get the present ones, run \
+         `swarmctl up -V` with the name of the service",
+        mount.target
+    ))
 }
 
 /// Says why a service does not get the order start-first that its spec has.

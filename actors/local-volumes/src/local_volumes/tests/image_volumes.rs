@@ -9,9 +9,11 @@ use actors_placement::{
     spec::is_dirty,
 };
 use protocol::{
+    anonymous_volume::name_in_files,
     container_option::Instruction,
     facts::labels::PRE_START_LABEL,
     image_volume::VolumeOwner,
+    local_volume::SLOT_SUFFIX,
     objects::Kind,
     swarm::{DeclaredVolumes, HookVolumes, ImagePaths, ProjectData, ServiceImages, Sticky},
 };
@@ -164,6 +166,49 @@ fn scaling_up_warns() {
     scale(&mut tx, 3);
 
     assert_eq!(image_warnings::of_service(&tx, tx.service_named("db").unwrap()).len(), 1);
+}
+
+#[test]
+fn replica_that_has_started_on_another_node_warns() {
+    let mut tx = project(2);
+    let earlier = run_task(&mut tx, &[PATH]);
+    let warnings =
+        |tx: &Transaction| image_warnings::of_service(tx, tx.service_named("db").unwrap());
+    assert!(warnings(&tx).is_empty());
+
+    let mut moved = running_task(&tx, "a");
+    moved.created_index = tx.index() + 1;
+    commit(&mut tx, |tx| {
+        let stored = Task::clone(tx.task(&earlier.id).unwrap());
+        tx.update(Task { desired_state: TaskState::SHUTDOWN, ..stored }).unwrap();
+        tx.create(moved).unwrap();
+    });
+
+    assert!(warnings(&tx).concat().contains("replica 1 has started without its data"));
+}
+
+#[test]
+fn scaling_by_hand_warns_of_a_volume_with_the_files_of_an_earlier_image() {
+    let first = name_in_files("shop", "db", "/modules");
+    let mut record = ProjectData::default();
+    record.first_images.insert(format!("{first}-2"), "earlier".into());
+    record.filled_paths.insert("shop_db".into(), ImagePaths { paths: vec!["/modules".into()] });
+    let mut tx = project(1);
+    tx.put_project_data("shop", Some(&record)).unwrap();
+
+    let mut service = Service::clone(tx.service_named("db").unwrap());
+    let spec = Arc::make_mut(&mut service.spec);
+    spec.annotations.get_or_insert_default().name = "shop_db".into();
+    spec.edit_facts(|facts| facts.project = "shop".into());
+    let mount = wire::Mount::of_project_volume("shop", &(first + SLOT_SUFFIX), "/modules");
+    spec.container_mut().unwrap().mounts.push(mount);
+    service.previous_spec = Some(service.spec.clone());
+    assert!(image_warnings::of_service(&tx, &service).is_empty());
+
+    let replicas = Mode::Replicated(wire::ReplicatedService { replicas: 2 });
+    Arc::make_mut(&mut service.spec).mode = Some(replicas);
+
+    assert!(image_warnings::of_service(&tx, &service).concat().contains("an earlier image"));
 }
 
 #[test]
