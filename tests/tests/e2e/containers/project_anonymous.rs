@@ -1,7 +1,7 @@
 //! An anonymous volume belongs to a container and its successors, whether the file or the image declares it.
 
 use super::project_machine::Machine;
-use crate::{docker_engine::IMAGE, volume_data::assert_has};
+use crate::{daemon::eventually, docker_engine::IMAGE, volume_data::assert_has};
 
 const QUICK: &str = "<<: *quick, command: sleep 1000, network_mode: none";
 
@@ -77,4 +77,89 @@ fn volumes_from_shares_the_volume_of_an_image() {
     assert_has(&machine.run("run --rm -T backup cat /state/rows"), "row");
     let error = machine.try_run("run --rm -T db cat /state/rows").expect_err("its volume is new");
     assert_has(&error, "No such file");
+}
+
+/// Runs a script in both containers of `web`, and returns the sorted outputs.
+fn shell_in_replicas(machine: &Machine, script: &str) -> Vec<String> {
+    let containers = eventually("two containers", || {
+        let running = machine.engine.running("shop_web")?;
+        if running.len() == 2 { Ok(running) } else { Err(format!("{running:?}")) }
+    });
+
+    let mut outputs =
+        Vec::from_iter(containers.iter().map(|name| machine.engine.shell(name, script)));
+    outputs.sort();
+    outputs
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn rollback_renews_the_volume_of_a_replica_that_it_creates_again() {
+    let machine = Machine::start();
+    for version in ["1", "2"] {
+        build_app(&machine, version);
+        machine.run("up --scale web=2");
+        machine.run("up --scale web=1");
+    }
+
+    machine.run("stack rollback shop --to 1 --wait");
+
+    assert_eq!(shell_in_replicas(&machine, "cat /modules/version"), ["1", "1"]);
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn replicas_keep_the_volumes_of_their_image_if_only_their_service_is_removed() {
+    let machine = machine_with_database();
+    machine
+        .write_services(&format!("web: {{{QUICK}, image: database, scale: 2}}, db: {{{QUICK}}}"));
+    machine.run("up");
+    shell_in_replicas(&machine, "printf a >/state/rows");
+
+    for removal in ["down web", "service rm shop_web"] {
+        machine.run(removal);
+        machine.run("up");
+        assert_eq!(shell_in_replicas(&machine, "cat /state/rows"), ["a", "a"], "{removal}");
+    }
+}
+
+/// Deploys the job `init`, which runs a script in an image and is awaited by `web`.
+fn deploy_job(machine: &Machine, image: &str, script: &str) -> Result<String, String> {
+    let awaited = "depends_on: {init: {condition: service_completed_successfully}}";
+    machine.write_services(&format!(
+        "init: {{image: '{image}', network_mode: none, command: [sh, -c, '{script}']}}, \
+         web: {{{QUICK}, {awaited}}}"
+    ));
+    machine.try_run("up")
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn job_keeps_the_volume_of_its_image() {
+    let machine = machine_with_database();
+    deploy_job(&machine, "database", "touch /state/key").unwrap();
+
+    deploy_job(&machine, "database", "test -e /state/key").unwrap();
+
+    assert_has(&deploy_job(&machine, IMAGE, "true").unwrap_err(), "/state no longer has its data");
+    deploy_job(&machine, "database", "rm /state/key").unwrap();
+    deploy_job(&machine, IMAGE, "true").expect("an empty volume is no loss");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn new_mount_below_a_volume_is_refused_only_over_files() {
+    let machine = Machine::start();
+    let deploy = |keys: &str| {
+        machine.write_services(&format!("web: {{{QUICK}, {keys}}}"));
+        machine.try_run("up")
+    };
+    deploy("volumes: ['data:/data']").unwrap();
+    machine.shell("web", "mkdir -p /data/rows /data/cache/empty; touch /data/rows/first");
+
+    let refusal = deploy("volumes: ['data:/data'], tmpfs: [/data/rows]").unwrap_err();
+
+    assert_has(&refusal, "/data/rows has a new mount");
+    let output = deploy("volumes: ['data:/data', /data/cache], tmpfs: [/data/run]").unwrap();
+    assert!(!output.contains("has a new mount"), "{output}");
 }

@@ -9,7 +9,10 @@ use proptest::prelude::*;
 use protocol::{
     id::ServiceId,
     objects::{Kind, Meta, Node, Object, Service, TaskState},
-    wire::{Placement, restart_policy::RestartCondition, service_spec::Mode},
+    wire::{
+        ContainerSpec, Mount, Placement, restart_policy::RestartCondition, service_spec::Mode,
+        task_spec::Runtime,
+    },
 };
 use rand::{SeedableRng, rngs::StdRng};
 
@@ -68,6 +71,19 @@ fn slots_are_filled_from_the_lowest_free_one() {
     check(any, 1, "1:failed>shutdown", "create 1");
     check(any, 1, "1:running>remove", "create 1");
     check(any, 1, "1:running 4:failed>shutdown", "remove t2");
+}
+
+#[test]
+fn a_project_with_volumes_keeps_its_lowest_slots_even_if_they_do_not_serve() {
+    let mounts = vec![Mount::of_project_volume("shop", "rows-{{.Task.Slot}}", "/data")];
+    let mut task = spec(RestartCondition::Any, 0);
+    task.runtime = Some(Runtime::Container(ContainerSpec { mounts, ..Default::default() }));
+    let mut service = service(1, &task);
+    Arc::make_mut(&mut service.spec).edit_facts(|facts| facts.project = "shop".into());
+
+    let view = served(&service, "1:starting 2:running");
+
+    assert_eq!(describe(&reconcile(&view, &"s".into())), "remove t2");
 }
 
 #[test]
