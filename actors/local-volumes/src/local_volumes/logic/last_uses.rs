@@ -1,12 +1,23 @@
 //! After a restore or a repair of the managers, finds in the notes of the nodes which place each path of a service has used
 //! last. If the managers have lost the switch to that place, new tasks wait for a choice.
 
-use actors_placement::bindings::lost_switches::other_location;
+use std::collections::BTreeSet;
+
+use actors_loops::orchestrator::{replacement::replace, task::is_wanted};
+use actors_placement::{
+    bindings::lost_switches::{describe_wait, other_location},
+    singleton::is_live,
+};
 use actors_state::store::{Error, Transaction, View};
 use project_plan::found_data::collect_notes;
+use prost_types::Timestamp;
 use protocol::swarm::{ProjectData, RestoredFolders, UsedPlace, last_use::Verdict};
+use rand::Rng;
 
 use super::survey::Answers;
+
+/// How many tasks of a project [`stop_outdated_tasks`] replaces. One transaction has all of them.
+const STOPPED_MAX: usize = 50;
 
 /// Adds the notes in some answers to the `survey` of a project, whose record is `data`.
 pub(crate) fn record_notes(
@@ -48,6 +59,34 @@ fn is_news(survey: &RestoredFolders, note: &UsedPlace) -> bool {
     let is_newer = last.place.as_ref().is_none_or(|place| note.generation > place.generation);
 
     is_newer && last.verdict() != Verdict::Decided
+}
+
+/// Replaces the tasks that run on a place which their service has left, so that their successors wait for a choice.
+///
+/// The lost deployment has stopped the tasks of that place, so these have started since, as on a manager whose disk has gone
+/// back to a snapshot. That does not hold for a service whose tasks overlap: its lost update may have failed beside them.
+pub(crate) fn stop_outdated_tasks(
+    tx: &mut Transaction,
+    project: &str,
+    now: Timestamp,
+    random: &mut impl Rng,
+) -> Result<(), Error> {
+    let data = tx.project_data(project).unwrap_or_default();
+    let names = BTreeSet::from_iter(data.lost_places().map(|place| place.service.as_str()));
+
+    let mut outdated = Vec::new();
+    for service in names.into_iter().filter_map(|name| tx.service_named(name)) {
+        // The task of a job would get no successor.
+        if service.spec.has_overlapping_tasks() || service.runs().is_some() {
+            continue;
+        }
+
+        let tasks = tx.tasks_of_service(&service.id);
+        let running = tasks.filter(|task| is_live(task) && is_wanted(task));
+        outdated.extend(running.filter(|task| describe_wait(tx, task).is_some()).cloned());
+    }
+
+    outdated.iter().take(STOPPED_MAX).try_for_each(|task| replace(tx, task, now, random))
 }
 
 /// Lets the tasks of a project start on the locations that an admin has chosen, although newer data exists.

@@ -119,7 +119,13 @@ pub(crate) fn record_answers(
     }
     last_uses::record_notes(tx, &data, answers, &mut after);
 
-    store_progress(tx, project, after)
+    store_progress(tx, project, after)?;
+
+    // Only now are the verdicts final. A node that returns later stops no task, whose data may be the better one by then.
+    if is_end_of_wait {
+        last_uses::stop_outdated_tasks(tx, project, now, random)?;
+    }
+    Ok(())
 }
 
 /// Returns the nodes with a volume for a path that a move has completed, and that the restored store does not know.

@@ -5,13 +5,14 @@ use actors_state::store::Transaction;
 use prost_types::Timestamp;
 use protocol::{
     image_volume::VolumeOwner,
+    restore::RETURN_TIMEOUT,
     swarm::{ImagePaths, LocalVolume, ProjectData, RestoredFolders, UsedPlace, data_use::Kind},
     wire::{ReplicatedService, service_spec::Mode},
 };
 use rand::{SeedableRng, rngs::StdRng};
 use rollout::NAMESPACE_LABEL;
 
-use super::{DATA, cluster_bound_to, running_task, update_db};
+use super::{DATA, cluster_bound_to, has_wanted_task, running_task, update_db};
 use crate::local_volumes::logic::{last_uses, restored_folders};
 
 /// The times of the last write to the record and of the first survey, in nanoseconds.
@@ -96,6 +97,41 @@ fn task_waits_after_a_lost_switch_until_the_old_volume_is_chosen() {
 
     assert!(may_start(&tx));
     assert_eq!(restored_folders::progress(&tx, "shop"), None);
+}
+
+/// Records that `b` has a newer volume while a task runs on `a`. The time for further answers is over.
+fn report_switch_beside_running_task(tx: &mut Transaction) {
+    tx.create(running_task(tx, "a")).unwrap();
+
+    let mut data = tx.project_data("shop").unwrap();
+    let began_long_ago = -i64::try_from(RETURN_TIMEOUT.as_nanos()).unwrap();
+    data.restored_folders.as_mut().unwrap().began_at_unix_nanos = Some(began_long_ago);
+    tx.put_project_data("shop", Some(&data)).unwrap();
+
+    report(tx, &[note("new", 30)], &["new"]);
+}
+
+#[test]
+fn task_that_has_started_on_outdated_data_is_stopped_when_the_wait_ends() {
+    let mut tx = restored();
+
+    report_switch_beside_running_task(&mut tx);
+
+    assert!(!has_wanted_task(&tx, "a"));
+}
+
+#[test]
+fn task_continues_if_a_node_reports_a_lost_switch_after_the_wait() {
+    let mut tx = restored();
+    let mut data = tx.project_data("shop").unwrap();
+    let silent_node_ids = vec!["b".to_owned()];
+    data.restored_folders = Some(RestoredFolders { silent_node_ids, ..Default::default() });
+    tx.put_project_data("shop", Some(&data)).unwrap();
+
+    report_switch_beside_running_task(&mut tx);
+
+    assert!(!may_start(&tx));
+    assert!(has_wanted_task(&tx, "a"));
 }
 
 #[test]
