@@ -20,6 +20,7 @@ use super::{
     project_paths, record,
     remedies::{is_usable, node_argument},
     sharing::{self, followed_copy},
+    unmarked_originals,
     user::FIRST_SLOT,
 };
 use crate::spec::satisfies_constraints;
@@ -50,6 +51,7 @@ pub fn check_with_copies(
     }
     let deployed = deployed.filter(|deployed| !deployed.spec.is_placeholder());
     check_no_returned_volume(view, deployed, wanted)?;
+    unmarked_originals::check(view, deployed, wanted)?;
 
     let draft = with_found_copies_bound(view, wanted, found);
     check_global(&draft, deployed, wanted, found)?;

@@ -22,6 +22,7 @@ pub mod reports;
 mod sharing;
 pub mod unbound;
 pub mod unfinished_restores;
+pub mod unmarked_originals;
 mod user;
 
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use actors_placement::bindings::{copies, key, of_volume};
+use actors_placement::bindings::{copies, key, of_volume, unmarked_originals::is_unmarked};
 use actors_state::store::{Error, Transaction, View};
 use project_plan::FormerFolder;
 use protocol::{
@@ -115,11 +115,6 @@ pub fn moved_paths_of_others(view: &View, project: &str) -> Vec<ProjectPath> {
         }
     }
     paths
-}
-
-/// Whether no node has answered for an original, and none will be asked. That is how [`keep_listed_originals`] stores one.
-fn is_unmarked(original: &FolderOriginal) -> bool {
-    original.due() == Step::Done && original.kept_path.is_empty() && original.obstacle.is_empty()
 }
 
 /// Whether a path is outdated after its move. A file with settings is no data, and stays in use as their source.

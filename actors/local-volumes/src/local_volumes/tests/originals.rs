@@ -1,17 +1,19 @@
 //! The folder `./pg` of the project `shop` has moved from the node `a` to `b`.
 
+use std::sync::Arc;
+
 use actors_placement::bindings::{
     MAIN, VolumeHome, admission, key, of_volume, project_paths, remedies::describe_fault,
 };
 use actors_state::store::Transaction;
 use protocol::{
-    objects::Node,
+    objects::{Node, Service},
     release::Release,
     swarm::{
         CopyFault, FolderOriginal, FolderState, LocalVolume, Stack, StackRevision, VolumeBinding,
         VolumeMove, folder_original::Step, stack_revision::State,
     },
-    wire::NodeDescription,
+    wire::{Mount, NodeDescription},
 };
 use rand::{SeedableRng, rngs::StdRng};
 
@@ -237,4 +239,21 @@ fn other_project_learns_of_an_unmarked_original_after_the_list_of_moves_is_gone(
 
     assert_eq!(originals::moved_paths_of_others(&tx, "report")[0].path, "/shop/pg");
     assert_eq!(originals::moved_paths_of_others(&tx, "shop"), []);
+}
+
+#[test]
+fn service_cannot_begin_to_mount_an_unmarked_original() {
+    let mut tx = after_move();
+    add_service(&mut tx, "report", &[]);
+    let mut report = Service::clone(tx.service_named("report").unwrap());
+    let mount = Mount { source: "/shop/pg/wal".into(), ..Default::default() };
+    Arc::make_mut(&mut report.spec).container_mut().unwrap().mounts.push(mount);
+    let report = Arc::new(report);
+    assert_eq!(admission::check(&tx, None, &report), Ok(()), "the node judges a marked one");
+
+    tx.remove_state::<FolderOriginal>(&key(&name(), "a")).unwrap();
+
+    let refusal = admission::check(&tx, None, &report).unwrap_err();
+    assert!(refusal.contains(&name()), "{refusal}");
+    assert_eq!(admission::check(&tx, Some(&*report), &report), Ok(()));
 }
