@@ -1,12 +1,35 @@
 //! A restore gives services the saved data at the paths where they mount it now, and never only a part of it.
 
-use std::{fs, process::Command};
+use std::{fs, path::Path, process::Command};
 
 use super::project_machine::Machine;
-use crate::{volume_data::assert_has, volumes::await_output};
+use crate::{
+    daemon::{Daemon, Place, eventually},
+    docker_engine::Engine,
+    fleet::lasting,
+    swarm::Swarm,
+    volume_data::assert_has,
+    volumes::await_output,
+};
 
 const BACKUP: &str = "cluster backup --volumes --live --passphrase-file pass saved";
 const RESTORE: &str = "volume restore --passphrase-file pass saved";
+
+/// Copies a folder of a manager while that is stopped.
+fn save_copy(manager: &mut Daemon, folder: &Path) {
+    manager.kill();
+    let copied =
+        Command::new("cp").arg("-a").arg(folder).arg(folder.with_extension("copy")).status();
+    assert!(copied.expect("cp starts").success());
+    manager.launch();
+}
+
+fn return_to_copy(manager: &mut Daemon, folder: &Path) {
+    manager.kill();
+    fs::remove_dir_all(folder).expect("the folder");
+    fs::rename(folder.with_extension("copy"), folder).expect("the copy");
+    manager.launch();
+}
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
@@ -89,25 +112,57 @@ fn anonymous_volume_with_the_name_from_its_image_is_restored_before_its_service(
 fn manager_on_an_earlier_copy_of_its_log_starts_no_task_on_outdated_data() {
     let mut machine = Machine::start();
     let log = machine.manager.state().join("raft");
-    let copy = machine.manager.state().with_file_name("raft-copy");
     machine.write_services("db: {<<: *quick, network_mode: none, volumes: [data:/data]}");
     machine.run("up");
     machine.shell("db", "printf monday >/data/day");
 
-    machine.manager.kill();
-    assert!(Command::new("cp").arg("-a").args([&log, &copy]).status().expect("cp").success());
-    machine.manager.launch();
+    save_copy(&mut machine.manager, &log);
 
     machine.write("compose.override.yml", "volumes: {data: {name: shop_later}}");
     machine.run("up --leave-data db");
     machine.shell("db", "printf friday >/data/day");
 
-    machine.manager.kill();
-    fs::remove_dir_all(&log).expect("the log");
-    fs::rename(&copy, &log).expect("the copy");
-    machine.manager.launch();
+    return_to_copy(&mut machine.manager, &log);
     await_output(&machine.manager, "service explain shop_db", "newer data in volume shop_later");
 
     machine.run("up");
     assert_eq!(machine.shell("db", "cat /data/day"), "friday");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn worker_shows_that_the_whole_state_directory_of_the_manager_has_gone_back() {
+    let engine = Engine::isolated();
+    let engine_of_worker = Engine::isolated();
+    let mut swarm = Swarm::on(vec![Place { engine: engine.host(), ..lasting("m1") }]);
+    let _worker = swarm.worker(Place { engine: engine_of_worker.host(), ..lasting("w1") });
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut machine = Machine { manager: swarm.managers.remove(0), engine, folder };
+    let state = machine.manager.state();
+
+    let write_database_on = |machine: &Machine, node: &str| {
+        let deploy = format!("{{placement: {{constraints: [node.hostname=={node}]}}}}");
+        machine.write_services(&format!(
+            "db: {{<<: *quick, network_mode: none, volumes: [data:/data], deploy: {deploy}}}"
+        ));
+    };
+    let on_worker = |script: &str| {
+        let running = || engine_of_worker.running("shop_db")?.pop().ok_or_else(String::new);
+        engine_of_worker.shell(&eventually("a container on the worker", running), script)
+    };
+
+    write_database_on(&machine, "m1");
+    machine.run("up");
+    save_copy(&mut machine.manager, &state);
+
+    write_database_on(&machine, "w1");
+    machine.write("compose.override.yml", "volumes: {data: {name: shop_later}}");
+    machine.run("up --leave-data db");
+    on_worker("printf friday >/data/day");
+
+    return_to_copy(&mut machine.manager, &state);
+    await_output(&machine.manager, "service explain shop_db", "newer data in volume shop_later");
+
+    machine.run("up");
+    assert_eq!(on_worker("cat /data/day"), "friday");
 }

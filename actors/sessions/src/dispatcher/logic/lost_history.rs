@@ -147,7 +147,7 @@ impl LossMarks {
             let survey = data.restored_folders.get_or_insert_default();
             // The tasks that this leader has started on outdated places must not pass for the last users of a path.
             survey.began_at_unix_nanos.get_or_insert(self.beginning.unix_nanos);
-            self.await_reports(&mut survey.is_waiting, &mut survey.silent_node_ids);
+            self.request_reports(&mut survey.is_waiting, &mut survey.silent_node_ids);
         }
 
         if !capacity.reserve_objects(OBJECTS_PER_PROJECT, record.encoded_len()) {
@@ -165,7 +165,7 @@ impl LossMarks {
         capacity: &mut TransactionCapacity,
     ) -> Result<bool, Error> {
         let Some(mut record) = tx.state::<VolumeRecord>(name) else { return Ok(true) };
-        self.await_reports(&mut record.is_restored, &mut record.silent_node_ids);
+        self.request_reports(&mut record.is_restored, &mut record.silent_node_ids);
 
         if !capacity.reserve_bytes(record.encoded_len()) {
             return Ok(false);
@@ -175,7 +175,7 @@ impl LossMarks {
     }
 
     /// Makes a record wait for all nodes, or ask only the late one.
-    fn await_reports(&self, awaits_all: &mut bool, silent_node_ids: &mut Vec<String>) {
+    fn request_reports(&self, awaits_all: &mut bool, silent_node_ids: &mut Vec<String>) {
         let Some(node) = &self.late_node else {
             *awaits_all = true;
             return;
