@@ -20,14 +20,18 @@ pub const FILE_NAME: &str = "swarm-file";
 /// The first release of Docker Engine that can mount a folder within a volume.
 pub const INNER_FOLDERS_SINCE: u32 = 26;
 
+/// The entries that say nothing about the content of their folder.
+const PLACEHOLDER_NAMES: [&str; 7] =
+    [".git", ".gitkeep", ".gitignore", ".keep", ".empty", ".placeholder", ".DS_Store"];
+
 /// Returns the name of the volume that stands for a key.
 pub fn volume_of(project: &str, key: &str) -> String {
     volume_name(project, key.trim_start_matches("./"))
 }
 
-/// Whether an entry keeps its folder from counting as empty. A clone has its `.gitkeep`, but programs keep data in folders such as `.n8n`.
-pub fn may_be_data(name: &OsStr, is_folder: bool) -> bool {
-    if is_folder { name != ".git" } else { !name.as_encoded_bytes().starts_with(b".") }
+/// Whether an entry can keep its folder from counting as empty. A clone has its `.gitkeep`, but `.bash_history` is data.
+pub fn may_be_data(name: &OsStr) -> bool {
+    !PLACEHOLDER_NAMES.iter().any(|placeholder| name == *placeholder)
 }
 
 /// Whether `name` is one that a move or a restore gives to other files of `original`, as `data.moved-ID` is for `data`.
@@ -95,7 +99,7 @@ impl FolderState {
 impl MountSource {
     /// Whether the checkout has nothing there that a service could need, as with a path that Git ignores.
     pub fn lacks_files(&self) -> bool {
-        self.kind() == Kind::Absent || (self.is_empty && !self.has_dotfiles)
+        self.kind() == Kind::Absent || self.is_empty
     }
 }
 

@@ -16,9 +16,6 @@ use protocol::{
 
 use crate::{Condition, FileRole, SECRET_BYTES_MAX, Stack, StackService};
 
-/// The entries that say nothing about the content of their folder.
-const PLACEHOLDER_NAMES: [&str; 5] = [".git", ".gitkeep", ".gitignore", ".keep", ".DS_Store"];
-
 impl Stack {
     /// Returns the request to prepare this stack. `local_node` is the node that can mount the project folder, if any.
     pub fn prepare_request(&self, local_node: Option<&str>) -> PrepareRequest {
@@ -74,14 +71,12 @@ impl Stack {
 
         for mount in services.flat_map(|service| service.spec.bind_mounts()) {
             let path = Path::new(&mount.source);
-            let is_empty = is_empty_folder(path);
             let source = MountSource {
                 written_path: self.relative_sources.get(&mount.source).cloned(),
                 resolved_path: resolved(path).display().to_string(),
                 kind: kind_of(path).into(),
                 declaration: self.declaration_of(path).into(),
-                is_empty,
-                has_dotfiles: is_empty && has_dotfiles(path),
+                is_empty: is_empty_folder(path),
                 ..Default::default()
             };
             sources.insert(mount.source.clone(), source);
@@ -95,9 +90,8 @@ impl Stack {
             let path = Path::new(source);
             let is_declared =
                 kind_of(path) == Kind::Folder && self.declaration_of(path) == Declaration::Data;
-            let has_no_source = kind_of(path) == Kind::Absent || is_empty_folder(path);
 
-            path.starts_with(project_folder) && (is_declared || has_no_source)
+            path.starts_with(project_folder) && (is_declared || lacks_files(path))
         };
 
         self.inactive_writes.iter().filter(is_for_data).cloned().collect()
@@ -138,31 +132,19 @@ fn kind_of(path: &Path) -> Kind {
     }
 }
 
-/// Whether a path is a folder that has no file at any depth, apart from dotfiles such as `.gitkeep` and the content of `.git`.
+/// Whether a path is a folder that has no file at any depth, apart from placeholders such as `.gitkeep`.
 pub fn is_empty_folder(path: &Path) -> bool {
     let Ok(entries) = fs::read_dir(path) else { return false };
 
     entries.flatten().all(|entry| {
         let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
-        !may_be_data(&entry.file_name(), is_folder) || (is_folder && is_empty_folder(&entry.path()))
+        !may_be_data(&entry.file_name()) || (is_folder && is_empty_folder(&entry.path()))
     })
 }
 
-/// Whether a path is missing, or is a folder with nothing but placeholders such as `.gitkeep`.
+/// Whether a path is missing, or is an empty folder.
 pub fn lacks_files(path: &Path) -> bool {
-    let is_missing = path.try_exists().is_ok_and(|exists| !exists);
-    is_missing || (is_empty_folder(path) && !has_dotfiles(path))
-}
-
-/// Whether an otherwise empty folder has a file at any depth that is no placeholder.
-fn has_dotfiles(folder: &Path) -> bool {
-    let Ok(entries) = fs::read_dir(folder) else { return false };
-
-    entries.flatten().any(|entry| {
-        let is_placeholder = PLACEHOLDER_NAMES.iter().any(|name| entry.file_name() == *name);
-        let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
-        !is_placeholder && (!is_folder || has_dotfiles(&entry.path()))
-    })
+    kind_of(path) == Kind::Absent || is_empty_folder(path)
 }
 
 /// Returns a path without symbolic links in the part that exists.

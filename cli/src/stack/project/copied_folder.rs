@@ -27,10 +27,10 @@ pub(super) fn has_data_of(copy: &Path, original: &Path) -> bool {
     has_all_entries && !is_empty_folder(copy) && !is_as_committed(copy)
 }
 
-/// Returns the names in a folder, without those of dotfiles.
+/// Returns the names in a folder, without those of placeholders such as `.gitkeep`.
 fn entry_names(folder: &Path) -> io::Result<Vec<OsString>> {
     let entries = fs::read_dir(folder)?.flatten();
-    let with_data = entries.filter(|entry| may_be_data(&entry.file_name(), entry.path().is_dir()));
+    let with_data = entries.filter(|entry| may_be_data(&entry.file_name()));
 
     Ok(with_data.map(|entry| entry.file_name()).take(ENTRIES_MAX).collect())
 }

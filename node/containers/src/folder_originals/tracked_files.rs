@@ -18,7 +18,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// What Git tracks at a path.
 #[derive(Debug, PartialEq)]
 pub(super) enum TrackedFiles {
-    /// Nothing but these dotfiles, such as `.gitkeep`, which only make a clone have the folder. There may be none.
+    /// Nothing but these placeholders, such as `.gitkeep`, which only make a clone have the folder. There may be none.
     Placeholders(Vec<OsString>),
     Content,
     /// The path is in a repository, and Git is absent or has failed.
@@ -61,7 +61,7 @@ fn classify(listing: &[u8], inner: &Path) -> TrackedFiles {
         let file = Path::new(OsStr::from_bytes(file));
         let name = file.file_name().unwrap_or_default();
 
-        if file.parent() != Some(inner) || may_be_data(name, false) {
+        if file.parent() != Some(inner) || may_be_data(name) {
             return TrackedFiles::Content;
         }
         placeholders.push(name.to_owned());
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_dotfiles_directly_in_the_folder_are_placeholders() {
+    fn only_files_like_gitkeep_directly_in_the_folder_are_placeholders() {
         let tracked = |listing: &[u8]| classify(listing, Path::new("data"));
 
         assert_eq!(
@@ -82,6 +82,7 @@ mod tests {
             TrackedFiles::Placeholders(vec![".gitkeep".into()])
         );
         assert_eq!(tracked(b"data/.gitkeep\0data/seed.sql\0"), TrackedFiles::Content);
+        assert_eq!(tracked(b"data/.htaccess\0"), TrackedFiles::Content);
         assert_eq!(tracked(b"data/log/.gitkeep\0"), TrackedFiles::Content);
         assert_eq!(tracked(b"data\0"), TrackedFiles::Content);
     }

@@ -55,7 +55,7 @@ impl FolderFacts {
 /// Whether a folder has a file at any depth. Empty folders do not count, because a clone has them, and so has a folder in which another
 /// task has created its mount. What this daemon may not read belongs to the user of a container, and so counts.
 pub(super) fn has_files(folder: &Path) -> bool {
-    let may_count = |entry: &DirEntry| may_be_data(entry.file_name(), entry.file_type().is_dir());
+    let may_count = |entry: &DirEntry| may_be_data(entry.file_name());
     let entries = WalkDir::new(folder).min_depth(1).max_open(OPEN_FOLDERS_MAX);
     let entries = entries.into_iter().filter_entry(may_count);
 
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn dotfiles_and_empty_folders_are_no_data() {
+    fn placeholders_and_empty_folders_are_no_data() {
         let folder = tempfile::tempdir().unwrap();
         let has_files = || FolderFacts::of(folder.path()).unwrap().unwrap().has_files;
 
@@ -316,5 +316,14 @@ mod tests {
         fs::create_dir(folder.path().join(".n8n")).unwrap();
         fs::write(folder.path().join(".n8n/config"), "").unwrap();
         assert!(has_files());
+    }
+
+    #[test]
+    fn dotfile_of_a_program_is_data() {
+        let home = tempfile::tempdir().unwrap();
+
+        fs::write(home.path().join(".bash_history"), "ls").unwrap();
+
+        assert!(has_files(home.path()));
     }
 }
