@@ -163,8 +163,8 @@ struct NodeEngine {
     attached: AttachedContainers,
     /// The tasks that have a controller and are not being removed.
     tasks: RefCell<BTreeSet<String>>,
-    /// Those of them that have ended.
-    ended_tasks: RefCell<BTreeSet<String>>,
+    /// Those of them that have ended, each with the ID of its container if this daemon has seen one.
+    ended_tasks: RefCell<BTreeMap<String, Option<String>>>,
     pauses: PauseRecord,
     report: EngineReport,
     /// The last description of the machine by the engine.

@@ -372,7 +372,8 @@ impl TaskContainer {
         }
         self.keep_stopped();
         self.runs.record_end_of_task();
-        self.node.ended_tasks.borrow_mut().insert(task_id.clone());
+        let container_id = self.container_status().map(|status| status.container_id);
+        self.node.ended_tasks.borrow_mut().insert(task_id.clone(), container_id);
         if self.has_successor() {
             return;
         }

@@ -137,7 +137,7 @@ impl TaskContainer {
         self.unfinished.finish().await;
         let container = self.look().await?.ok_or_else(destroyed)?;
         if !container.is_running() {
-            if self.has_outdated_journal(&self.creator()).await? {
+            if self.has_outdated_journal().await? {
                 let text =
                     "a mounted file has changed, so its journal in the container is outdated";
                 return Err(ExecutorError::Failed(text.to_owned()));

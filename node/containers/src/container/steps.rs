@@ -55,6 +55,7 @@ enum Step {
     Create,
     HandOverNewFolders,
     DeliverJournals,
+    RenewJournals,
     RenameAfterTask,
     ClaimName,
     WriteHosts,
@@ -101,8 +102,8 @@ const STEPS: &[(Step, &[Occasion])] = &[
     (Step::ForbidNewFolders, &[Creation]),
     (Step::Create, &[Creation]),
     (Step::HandOverNewFolders, &[FirstStart, Takeover]),
-    // A container that has run before has its own journals.
     (Step::DeliverJournals, &[FirstStart]),
+    (Step::RenewJournals, &[Takeover]),
     (Step::RenameAfterTask, &[Takeover]),
     (Step::ClaimName, &[FirstStart, Takeover]),
     (Step::WriteHosts, &[FirstStart, Takeover, Interruption, Standby]),
@@ -113,7 +114,7 @@ const STEPS: &[(Step, &[Occasion])] = &[
     (Step::ExpectJournals, EVERY_START),
     (Step::Start, EVERY_START),
     // If the start fails, the next container needs the saved journals.
-    (Step::ForgetJournals, &[FirstStart]),
+    (Step::ForgetJournals, &[FirstStart, Takeover]),
 ];
 
 /// What the steps of one occasion share.
@@ -228,6 +229,7 @@ impl TaskContainer {
             Step::Create => self.create_container(&state.plan, state.networks.take()).await?,
             Step::HandOverNewFolders => self.hand_over_new_folders(state.container()).await?,
             Step::DeliverJournals => self.deliver_journals(state.container_id()).await?,
+            Step::RenewJournals => self.renew_journals(state.container_id()).await?,
             Step::ExpectJournals => self.expect_journals().await?,
             Step::ForgetJournals => self.forget_delivered_journals().await,
             Step::RenameAfterTask => {

@@ -68,7 +68,7 @@ fn is_stray(node: &NodeEngine, task: &wire::Task, container: &Value) -> bool {
         // A restored manager assigns its old tasks again, but has no records of their containers.
         let is_unknown = !node.tasks.borrow().contains(&owner) || !node.records.contains(creator);
         // The real containers of these tasks do not run, so this one has only copied their labels.
-        let is_clone = owner == task.id || node.ended_tasks.borrow().contains(&owner);
+        let is_clone = owner == task.id || node.ended_tasks.borrow().contains_key(&owner);
         return is_unknown || is_clone;
     }
 

@@ -9,7 +9,7 @@ use actors_agent::agent::traits::ExecutorError;
 use network::ContainerSetup;
 use protocol::wire;
 
-use super::{TaskContainer, destroyed};
+use super::{TaskContainer, destroyed, start_failure};
 use crate::{
     cleanup::containers_of_task,
     observed_container::{ContainerPhase, ObservedContainer},
@@ -83,9 +83,13 @@ impl TaskContainer {
 
     /// Takes over the container of a task. Returns false if that container is gone, or cannot serve this task.
     async fn take_over(&self, predecessor: &str) -> Result<bool, ExecutorError> {
-        let Some(id) = containers_of_task(&self.node, predecessor).await?.pop() else {
-            return Ok(false);
+        // The labels also lead to a clone, such as Watchtower leaves in place of the container.
+        let known_id = self.node.ended_tasks.borrow().get(predecessor).cloned().flatten();
+        let found_id = match known_id {
+            Some(id) => Some(id),
+            None => containers_of_task(&self.node, predecessor).await?.pop(),
         };
+        let Some(id) = found_id else { return Ok(false) };
         let Some(container) = ObservedContainer::look(&self.node.engine, &id).await? else {
             return Ok(false);
         };
@@ -100,8 +104,7 @@ impl TaskContainer {
         let creator = self.node.takeovers.creator(predecessor);
         let is_usable = matches!(container.phase, ContainerPhase::Ended(_))
             && !would_lose_mac_address
-            && !self.has_outdated_journal(&creator).await?
-            && !self.has_missed_journal(&creator).await?
+            && !start_failure::is_damaged(&container)
             && container.has_ingress == has_ingress(&plan)
             && container.network_owner == self.running_network_owner().await?;
 

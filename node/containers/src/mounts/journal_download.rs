@@ -1,11 +1,15 @@
-//! Reads the journals of a singly mounted file from a container that is stopped or paused.
+//! Reads or empties the journals of a singly mounted file in a container that is stopped or paused.
 
 use std::{
     io::{self, Read},
     time::Duration,
 };
 
-use bollard::{Docker, errors::Error, query_parameters::DownloadFromContainerOptions};
+use bollard::{
+    Docker, body_full,
+    errors::Error,
+    query_parameters::{DownloadFromContainerOptions, UploadToContainerOptions},
+};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use tokio::{
@@ -54,21 +58,64 @@ impl UsedFile {
         ending: &'static str,
     ) -> io::Result<bool> {
         let Self { target, folder, state } = self.clone();
-        let options = DownloadFromContainerOptions { path: format!("{target}{ending}") };
-        let save_first_entry =
-            move |archive: &mut dyn Read| match tar::Archive::new(archive).entries()?.next() {
-                Some(entry) => folder.save(ending, entry?, state),
-                None => Ok(false),
-            };
+        let path = format!("{target}{ending}");
 
-        let download = |docker: Docker| async move {
-            let parts = docker.download_from_container(container_id, Some(options));
-            read_on_thread(parts, save_first_entry).await
-        };
-        match engine.call(COPY_TIMEOUT, download).await {
-            Err(error) if error.is_not_found() => Ok(false),
-            downloaded => downloaded.map_err(io::Error::other)?,
+        let saved =
+            read_entry(engine, container_id, path, move |entry| folder.save(ending, entry, state));
+        Ok(saved.await?.unwrap_or(false))
+    }
+}
+
+/// Replaces the journals of the file `target` by empty ones, which a database ignores. The engine cannot delete a file.
+pub(crate) async fn empty_journals(
+    engine: &Engine,
+    container_id: &str,
+    target: &str,
+) -> io::Result<()> {
+    let Some((folder, name)) = target.rsplit_once('/') else { return Ok(()) };
+    let mut archive = tar::Builder::new(Vec::new());
+
+    for ending in JOURNAL_ENDINGS {
+        let path = format!("{target}{ending}");
+        let found =
+            read_entry(engine, container_id, path, |entry| Ok(entry.header().clone())).await?;
+
+        if let Some(mut header) = found.filter(|header| header.entry_type().is_file()) {
+            header.set_size(0);
+            archive.append_data(&mut header, format!("{name}{ending}"), io::empty())?;
         }
+    }
+
+    let body = body_full(archive.into_inner()?.into());
+    let options = UploadToContainerOptions { path: format!("{folder}/"), ..Default::default() };
+    let upload = |docker: Docker| async move {
+        docker.upload_to_container(container_id, Some(options), body).await
+    };
+    engine.call(COPY_TIMEOUT, upload).await.map_err(io::Error::other)
+}
+
+/// Passes what a container has at a path to `read`, which may block. Returns `None` if the path does not exist.
+async fn read_entry<T: Send + 'static>(
+    engine: &Engine,
+    container_id: &str,
+    path: String,
+    read: impl FnOnce(tar::Entry<'_, &mut dyn Read>) -> io::Result<T> + Send + 'static,
+) -> io::Result<Option<T>> {
+    let read_first_entry = move |archive: &mut dyn Read| {
+        tar::Archive::new(archive).entries()?.next().map(|entry| read(entry?)).transpose()
+    };
+
+    let download = |docker: Docker| async move {
+        let options = DownloadFromContainerOptions { path };
+        read_on_thread(
+            docker.download_from_container(container_id, Some(options)),
+            read_first_entry,
+        )
+        .await
+    };
+    match engine.call(COPY_TIMEOUT, download).await {
+        Err(error) if error.is_not_found() => Ok(None),
+        downloaded => downloaded.map_err(io::Error::other)?,
     }
 }
 

@@ -3,11 +3,12 @@
 use std::{
     fs::{self, DirBuilder, File, Permissions},
     io::{self, Read},
-    os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown},
+    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown},
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
 
+use nix::fcntl::OFlag;
 use node_os::free_space::available_and_size;
 use protocol::project_path::FILE_NAME;
 use tempfile::NamedTempFile;
@@ -61,6 +62,19 @@ pub(super) struct JournalAttributes {
     pub(super) mode: u32,
 }
 
+impl JournalAttributes {
+    /// Returns the attributes for a copy of a journal, whose file has the time `modified`.
+    pub(super) fn of(journal: &fs::Metadata, modified: SystemTime) -> Self {
+        Self {
+            bytes: journal.len(),
+            modified,
+            uid: journal.uid(),
+            gid: journal.gid(),
+            mode: journal.mode(),
+        }
+    }
+}
+
 /// The journals have the names that they would have in the archive of their file.
 #[derive(Clone, Debug)]
 pub(crate) struct JournalFolder(PathBuf);
@@ -88,6 +102,18 @@ impl JournalFolder {
         paths.filter(|path| path.symlink_metadata().is_ok()).collect()
     }
 
+    /// Whether it has journals that are saved or unconfirmed.
+    pub(super) fn has_pending_journals(&self) -> bool {
+        let is_unconfirmed = |ending: &&str| self.unconfirmed_path(ending).exists();
+        !self.journals().is_empty() || JOURNAL_ENDINGS.iter().any(is_unconfirmed)
+    }
+
+    /// Returns the inode with which the name of a folder in the store of the node begins.
+    pub(super) fn inode(&self) -> Option<u64> {
+        let (inode, _birth) = self.0.file_name()?.to_str()?.split_once('-')?;
+        inode.parse().ok()
+    }
+
     /// Returns when the newest journal was saved.
     pub(super) fn last_save(&self) -> Option<SystemTime> {
         let journals = self.journals().into_iter().flat_map(fs::symlink_metadata);
@@ -98,8 +124,8 @@ impl JournalFolder {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0)
     }
 
-    /// Saves a journal from the archive of a container, unless its file has changed. Returns false if the entry is empty,
-    /// or no regular file.
+    /// Saves a journal from the archive of a container. If its file has changed, it is only kept for an operator. Returns false
+    /// if the entry is empty, or no regular file.
     pub(crate) fn save(
         &self,
         ending: &str,
@@ -115,9 +141,9 @@ impl JournalFolder {
             FileAtExit::Unchanged { modified } => (self.journal_path(ending), modified),
             FileAtExit::Moved { exit } => (self.unconfirmed_path(ending), exit),
             FileAtExit::Changed => {
-                let journal = entry.path()?.display().to_string();
-                tracing::warn!(journal, "file has changed since the exit, journal not saved");
-                return Ok(true);
+                let path = self.0.join(format!("{FILE_NAME}{ending}.outdated"));
+                tracing::warn!(journal = %path.display(), "file has changed since the exit, journal set aside");
+                (path, SystemTime::UNIX_EPOCH)
             }
         };
 
@@ -167,6 +193,25 @@ impl JournalFolder {
         unfinished.persist(path)?;
         File::open(&self.0)?.sync_all()
     }
+}
+
+/// Returns the ending, the path and the attributes of each journal with content that lies beside a file.
+pub(super) fn journals_beside(
+    file: &Path,
+) -> impl Iterator<Item = (&'static str, PathBuf, fs::Metadata)> {
+    JOURNAL_ENDINGS.into_iter().filter_map(move |ending| {
+        let mut path = file.as_os_str().to_owned();
+        path.push(ending);
+
+        let metadata = fs::symlink_metadata(&path).ok()?;
+        (metadata.is_file() && metadata.len() > 0).then(|| (ending, path.into(), metadata))
+    })
+}
+
+/// Opens a journal in a folder to which a task can write.
+pub(super) fn open_without_link(path: &Path) -> io::Result<File> {
+    let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
+    File::options().read(true).custom_flags(flags.bits()).open(path)
 }
 
 /// Fails if a journal is too large, or would fill the disk of `folder`.

@@ -8,17 +8,19 @@
 use std::{
     fs::{self, File},
     io::{self, Write},
-    os::unix::fs::{MetadataExt, OpenOptionsExt},
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     time::SystemTime,
 };
 
-use nix::fcntl::OFlag;
 use protocol::project_path::FILE_NAME;
 
 use super::{
     journal_base::{BaseRecord, FileContent, JournalBase, JournalFate, PresentFile},
-    journal_folder::{FileAtExit, JOURNAL_ENDINGS, JournalAttributes, JournalFolder, change_time},
+    journal_folder::{
+        FileAtExit, JOURNAL_ENDINGS, JournalAttributes, JournalFolder, change_time,
+        journals_beside, open_without_link,
+    },
 };
 
 /// A file that containers mount singly.
@@ -44,13 +46,18 @@ impl JournaledFile {
     /// that stays when the project folder moves. Those that were saved while the file was away are confirmed now, and a copy
     /// gets those of its original.
     pub(crate) fn on_node(file: &Path, store: &Path) -> Option<Self> {
+        Self::on_node_after(file, file, store)
+    }
+
+    /// Does the same for a file that may be a copy of the one at the path `original`.
+    pub(super) fn on_node_after(file: &Path, original: &Path, store: &Path) -> Option<Self> {
         let metadata = fs::metadata(file).ok().filter(fs::Metadata::is_file)?;
         let birth = metadata.created().unwrap_or(SystemTime::UNIX_EPOCH);
         let birth_nanos =
             birth.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos();
 
         let folder = JournalFolder::new(store.join(format!("{}-{birth_nanos}", metadata.ino())));
-        let base = Some(BaseRecord::for_file(file, store));
+        let base = Some(BaseRecord::for_file(original, store));
         let found = Self { file: file.to_owned(), folder, base };
         if let Err(error) = found.take_journals_of_original() {
             tracing::warn!(file = %file.display(), %error, "saved journal not given to a copy");
@@ -61,6 +68,10 @@ impl JournaledFile {
             }
         }
         Some(found)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.file
     }
 
     pub(crate) fn journal_folder(&self) -> &JournalFolder {
@@ -81,16 +92,41 @@ impl JournaledFile {
             let Some(mut journal) = other.open_journal(ending)? else { continue };
 
             let metadata = journal.metadata()?;
-            let attributes = JournalAttributes {
-                bytes: metadata.len(),
-                modified: metadata.modified()?,
-                uid: metadata.uid(),
-                gid: metadata.gid(),
-                mode: metadata.mode(),
-            };
+            let attributes = JournalAttributes::of(&metadata, metadata.modified()?);
             self.folder.write(&self.folder.journal_path(ending), &mut journal, &attributes)?;
         }
         Ok(())
+    }
+
+    /// Moves the journals beside the file into the store, where a container has left them that ran until `last_use`. Those
+    /// stay that would damage the file, because it has changed without them since. Blocks.
+    pub(crate) fn take_journals_beside(&self, last_use: SystemTime) -> io::Result<()> {
+        let modified = self.modified()?;
+
+        for (ending, path, metadata) in journals_beside(&self.file) {
+            if modified > last_use.max(metadata.modified()?) {
+                tracing::warn!(journal = %path.display(), "journal is older than its file, left out");
+                continue;
+            }
+
+            let attributes = JournalAttributes::of(&metadata, modified);
+            let mut journal = open_without_link(&path)?;
+            self.folder.write(&self.folder.journal_path(ending), &mut journal, &attributes)?;
+            self.record_base(modified)?;
+            fs::remove_file(path)?;
+        }
+        Ok(())
+    }
+
+    /// Whether a program has written a journal beside the file since the last one was saved.
+    pub(crate) fn has_newer_journal_beside(&self) -> bool {
+        let mut times = journals_beside(&self.file).flat_map(|(.., metadata)| metadata.modified());
+        times.any(|written| !self.has_journal_saved_after(written))
+    }
+
+    /// Whether the saved journals are recorded as those of this very file.
+    pub(super) fn is_recorded(&self) -> bool {
+        self.present_base().is_some()
     }
 
     /// Records the content to which the journals belong that were just saved, unless the file has changed since it had the time
@@ -252,9 +288,7 @@ impl JournaledFile {
             return Ok(None);
         }
 
-        let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
-        let journal = File::options().read(true).custom_flags(flags.bits()).open(&path)?;
-
+        let journal = open_without_link(&path)?;
         if journal.metadata()?.modified()? != self.modified()? {
             tracing::warn!(file = %self.file.display(), "journal is older than its file, left out");
             return Ok(None);

@@ -12,6 +12,7 @@ pub(crate) mod journal_folder;
 pub(crate) mod journals;
 pub(crate) mod mount_check;
 pub(crate) mod packed_files;
+pub(crate) mod remounted_files;
 pub(crate) mod source_disks;
 pub(crate) mod superseded_folders;
 pub(crate) mod used_folders;

@@ -63,6 +63,16 @@ pub(crate) fn examine(state_folder: &Path, project: &str) -> Vec<UsedPlace> {
     places
 }
 
+/// Returns the places of the last task that a service has had on this node.
+pub(crate) fn of_last_task(state_folder: &Path, project: &str, service: &str) -> Vec<UsedPlace> {
+    let mut places = load(state_folder, project).places;
+    places.retain(|place| place.service == service);
+
+    let last_generation = places.iter().map(|place| place.generation).max();
+    places.retain(|place| Some(place.generation) == last_generation);
+    places
+}
+
 /// Reads the notes about a project. A damaged file counts as empty.
 fn load(state_folder: &Path, project: &str) -> UsedPlaces {
     if !is_name(project) {

@@ -59,6 +59,8 @@ const CHECK_OUTPUT_CHARACTERS_MAX: usize = 500;
 #[derive(Clone, Debug)]
 pub(crate) struct ObservedContainer {
     pub(crate) phase: ContainerPhase,
+    /// Whether the engine has failed to remove it, and refuses to start it.
+    pub(crate) is_dead: bool,
     pub(crate) created: Option<OffsetDateTime>,
     /// When its present or last run began.
     pub(crate) started: Option<OffsetDateTime>,
@@ -216,6 +218,7 @@ impl ObservedContainer {
             lifetime: lifetime(state),
             has_ingress: ingress.is_some(),
             phase: phase(container, failures),
+            is_dead: state["Status"] == "dead",
             has_health_check: state["Health"].is_object(),
             check: ObservedCheck::read(container).map(Box::new),
             age_at_failed_check: age_at_failed_check(state),

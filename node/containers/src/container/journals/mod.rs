@@ -2,6 +2,7 @@
 
 mod deliver;
 mod record;
+mod remount;
 mod save;
 mod single_files;
 
@@ -59,29 +60,13 @@ impl TaskContainer {
             && !self.has_successor()
     }
 
-    /// Whether the container that was created for a task has a journal whose file has changed without it.
-    pub(super) async fn has_outdated_journal(&self, creator: &str) -> Result<bool, ExecutorError> {
-        let Some(JournalRecord::Saved(times)) = self.journal_record(creator) else {
+    /// Whether the container has a journal whose file has changed without it.
+    pub(super) async fn has_outdated_journal(&self) -> Result<bool, ExecutorError> {
+        let Some(JournalRecord::Saved(times)) = self.journal_record(&self.creator()) else {
             return Ok(false);
         };
 
-        for SingleFile { file, target } in self.single_files().await? {
-            if let Some(time_at_exit) = times.get(&target)
-                && !file.has_content_of(*time_at_exit)
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// Whether another container has saved a journal since the one that was created for a task has ended. Only a new
-    /// container would get that journal.
-    pub(super) async fn has_missed_journal(&self, creator: &str) -> Result<bool, ExecutorError> {
-        let Some(own_save) = self.journal_record_time(creator) else { return Ok(false) };
-
-        let files = self.single_files().await?;
-        Ok(files.iter().any(|single| single.file.has_journal_saved_after(own_save)))
+        Ok(self.single_files().await?.iter().any(|single| single.has_changed_since(&times)))
     }
 
     /// Marks the journals as unsaved if the container has run since their save, which happens while no daemon runs.

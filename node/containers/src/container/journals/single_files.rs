@@ -1,6 +1,6 @@
 //! Finds the files whose journals would be lost with their container.
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path, time::SystemTime};
 
 use actors_agent::agent::traits::ExecutorError;
 use protocol::{
@@ -11,7 +11,9 @@ use protocol::{
 use tokio::task::spawn_blocking;
 
 use crate::{
-    container::TaskContainer, engine::EngineAddress, mounts::journals::JournaledFile,
+    container::TaskContainer,
+    engine::EngineAddress,
+    mounts::{journal_folder::JOURNAL_ENDINGS, journals::JournaledFile},
     sent_folder::parts::ReachableVolume,
 };
 
@@ -23,6 +25,11 @@ pub(super) struct SingleFile {
 }
 
 impl SingleFile {
+    /// Whether the file no longer has the content to which a container's journal belongs. `times` is the record of that container.
+    pub(super) fn has_changed_since(&self, times: &BTreeMap<String, SystemTime>) -> bool {
+        times.get(&self.target).is_some_and(|time_at_exit| !self.file.has_content_of(*time_at_exit))
+    }
+
     pub(super) fn forget_journals(&self) {
         if let Err(error) = self.file.forget_journals() {
             tracing::warn!(path = self.target, %error, "saved journal not deleted");
@@ -44,9 +51,11 @@ impl TaskContainer {
         };
 
         for mount in spec.container().into_iter().flat_map(|container| &container.mounts) {
-            let (folder, _name) = mount.target.rsplit_once('/').unwrap_or_default();
-            let has_mounted_folder = spec.mount_around(folder).is_some();
-            if mount.readonly || has_mounted_folder || mount.is_named_like_configuration() {
+            // A journal lies in a mount if the folder is mounted, or the journal itself.
+            let mut journals =
+                JOURNAL_ENDINGS.iter().map(|ending| format!("{}{ending}", mount.target));
+            let has_mounted_journal = journals.any(|journal| spec.mount_around(&journal).is_some());
+            if mount.readonly || has_mounted_journal || mount.is_named_like_configuration() {
                 continue;
             }
 
