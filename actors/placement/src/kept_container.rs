@@ -7,7 +7,7 @@ use protocol::{
     objects::{Service, Task, TaskState},
     wire::{ContainerSpec, TaskSpec},
 };
-use rollout::NAMESPACE_LABEL;
+use rollout::{NAMESPACE_LABEL, payload::versions::without_number};
 
 use crate::bindings::{VolumeUser, copies, pinned::pinned_service, record};
 
@@ -35,7 +35,6 @@ pub fn predecessor<'v>(view: &'v View, task: &Task) -> Option<&'v Task> {
         && !task.spec.container().is_some_and(names_its_task)
         && !is_forced_to_change(view, service, earlier, task)
         && !runs_beside(service, earlier, task)
-        && !has_failed_without_request(earlier, task)
         && !is_taken_for_damaged
         && !has_new_data(view, earlier, task);
     is_kept.then_some(earlier)
@@ -50,8 +49,7 @@ pub fn awaits_takeover(view: &View, ended: &Task) -> bool {
     });
 
     let next_spec = view.service(&ended.service_id).and_then(|service| service.task_spec());
-    let keeps_settings =
-        next_spec.is_some_and(|next| container_settings(next) == container_settings(&ended.spec));
+    let keeps_settings = next_spec.is_some_and(|next| has_same_settings(next, &ended.spec));
     let is_always_new = ended
         .spec
         .container()
@@ -87,9 +85,30 @@ fn has_replaced_mount(view: &View, task: &Task) -> bool {
     })
 }
 
-/// Returns the parts of a spec that reach the engine. The counter of forced updates and the constraints do not.
+/// Whether the tasks of two specs can have the same container.
+pub fn has_same_settings(one: &TaskSpec, other: &TaskSpec) -> bool {
+    container_settings(one) == container_settings(other)
+}
+
+/// Returns the parts of a spec that shape a container. The counter of forced updates, the constraints and the credentials
+/// of a registry do not. Nor do the versions of secrets, configs and sent folders, which the node writes before each start.
 fn container_settings(spec: &TaskSpec) -> TaskSpec {
-    TaskSpec { force_update: 0, placement: None, ..spec.clone() }
+    let mut settings = TaskSpec { force_update: 0, placement: None, ..spec.clone() };
+    let Some(container) = settings.container_mut() else { return settings };
+
+    container.pull_options = None;
+    for secret in &mut container.secrets {
+        secret.secret_id.clear();
+        secret.secret_name = without_number(&secret.secret_name).to_owned();
+    }
+    for config in &mut container.configs {
+        config.config_id.clear();
+        config.config_name = without_number(&config.config_name).to_owned();
+    }
+    for fill in spec.instructions().volume_fills() {
+        container.remove_volume_fill(fill.volume);
+    }
+    settings
 }
 
 /// Returns the newest earlier task with a container in the slot of a task or, for a global service, on its node.
@@ -109,7 +128,7 @@ fn is_same_container(earlier: &Task, task: &Task) -> bool {
     let socket_role = |task: &Task| SocketRole::of(Some(&task.service_annotations));
 
     earlier.node_id == task.node_id
-        && container_settings(&earlier.spec) == container_settings(&task.spec)
+        && has_same_settings(&earlier.spec, &task.spec)
         && ports(earlier).unwrap_or_default() == ports(task).unwrap_or_default()
         && socket_role(earlier) == socket_role(task)
         && earlier.log_driver == task.log_driver
@@ -148,15 +167,6 @@ fn runs_beside(service: &Service, earlier: &Task, task: &Task) -> bool {
     let may_start = task.desired_state >= TaskState::RUNNING;
 
     is_earlier_wanted && (may_start || service.spec.has_overlapping_tasks())
-}
-
-/// Whether the restart policy replaces a failed task, as opposed to a user who has asked for another start.
-fn has_failed_without_request(earlier: &Task, task: &Task) -> bool {
-    let has_failed = [TaskState::FAILED, TaskState::REJECTED].contains(&earlier.status.state);
-    let is_requested =
-        earlier.is_stopped_with_service() || earlier.spec.force_update != task.spec.force_update;
-
-    has_failed && !is_requested
 }
 
 /// Whether an import, a restore or a move has replaced data of a task since the earlier one began. A journal in the old
@@ -352,13 +362,36 @@ mod tests {
     }
 
     #[test]
-    fn failed_task_keeps_its_container_only_for_a_requested_start() {
+    fn failed_task_keeps_its_container() {
         let mut succession = Succession::new();
         succession.old.status.state = TaskState::FAILED;
-        assert!(!succession.keeps_container());
 
-        succession.force_new_task(1);
-        succession.restarts = Some(RestartCounters { first: 0, last: 1 });
+        assert!(succession.keeps_container());
+    }
+
+    #[test]
+    fn only_another_version_of_the_same_secret_keeps_the_container() {
+        for (name, is_kept) in [("key.2", true), ("other", false)] {
+            let mut succession = Succession::new();
+
+            for (task, name) in [(&mut succession.old, "key"), (&mut succession.new, name)] {
+                let secret = wire::SecretReference {
+                    secret_id: name.into(),
+                    secret_name: name.into(),
+                    target: None,
+                };
+                Arc::make_mut(&mut task.spec).container_mut().unwrap().secrets.push(secret);
+            }
+            assert_eq!(succession.keeps_container(), is_kept, "{name}");
+        }
+    }
+
+    #[test]
+    fn new_registry_credentials_keep_the_container() {
+        let mut succession = Succession::new();
+        let container = Arc::make_mut(&mut succession.new.spec).container_mut().unwrap();
+        container.pull_options.get_or_insert_default().registry_auth = "token".into();
+
         assert!(succession.keeps_container());
     }
 

@@ -55,7 +55,11 @@ pub(super) fn stop_writers(
         if !is_stopped_anyway {
             chores.renewals.push(VolumeRenewal { service: name.to_owned(), ..Default::default() });
             chores.is_preparing = true;
-            causes.insert(name.to_owned(), ReplaceCause::StoppedForHooks);
+
+            // The stop alone keeps the container, so it must not hide a request for a new one.
+            if causes.get(name) != Some(&ReplaceCause::Forced) {
+                causes.insert(name.to_owned(), ReplaceCause::StoppedForHooks);
+            }
 
             let statement = "stops before its pre_start hooks run, because they use its data";
             findings.push(FindingCode::NewTasks.of_service(name, statement));

@@ -32,13 +32,18 @@ fn number(shared: &str, object: &Secret) -> Option<u64> {
     }
 }
 
+/// Returns the name of a version without its number, as `key` for `key.2`.
+pub fn without_number(name: &str) -> &str {
+    match name.rsplit_once('.') {
+        Some((shared, number)) if number.parse::<u64>().is_ok() => shared,
+        Some(_) | None => name,
+    }
+}
+
 /// The filters for all versions of an object, given the name of any of them. Other objects can match,
 /// too.
 pub fn filters(name: &str) -> Filters {
-    let shared = match name.rsplit_once('.') {
-        Some((shared, number)) if number.parse::<u64>().is_ok() => shared,
-        Some(_) | None => name,
-    };
+    let shared = without_number(name);
     let name_prefixes = vec![format!("{shared}.")];
     Filters { names: vec![shared.to_owned()], name_prefixes, ..Filters::default() }
 }

@@ -40,6 +40,8 @@ pub fn is_restart(cause: ReplaceCause) -> bool {
         ReplaceCause::Ended
         | ReplaceCause::FailedUpdate
         | ReplaceCause::EditedFile
+        | ReplaceCause::ChangedFolder
+        | ReplaceCause::StoppedForHooks
         | ReplaceCause::ReplacedFolder
         | ReplaceCause::ChangedLink
         | ReplaceCause::RestartedDependency
@@ -50,8 +52,6 @@ pub fn is_restart(cause: ReplaceCause) -> bool {
         | ReplaceCause::RenewedVolumes
         | ReplaceCause::EndedReplicas
         | ReplaceCause::ResumedUpdate
-        | ReplaceCause::ChangedFolder
-        | ReplaceCause::StoppedForHooks
         | ReplaceCause::DueHook => false,
     }
 }

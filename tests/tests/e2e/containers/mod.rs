@@ -28,6 +28,7 @@ mod project_journals;
 pub(crate) mod project_machine;
 mod project_moved;
 mod project_networks;
+mod project_own_files;
 mod project_paths;
 mod project_places;
 mod project_restarts;

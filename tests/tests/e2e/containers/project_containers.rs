@@ -85,7 +85,10 @@ fn service_follows_the_network_that_it_shares(machine: &Machine) {
         .expect("the port is open");
 
     machine.engine.docker(&format!("kill {}", machine.container("vpn")));
-    eventually("the network of the next task", is_reached);
+    eventually("the network of the same container", is_reached);
+
+    machine.engine.docker(&format!("rm --force {}", machine.container("vpn")));
+    eventually("the network of the next container", is_reached);
     assert_has(
         &machine.run("ps --all --no-trunc app"),
         "lost its network with the task of shop_vpn",

@@ -39,7 +39,8 @@ fn container_lasts_until_its_task_ends() {
     machine.manager.launch();
     await_runs(&machine, 5);
 
-    killed_container_hands_on_its_address_and_cannot_be_started(&machine, &container);
+    killed_container_keeps_its_files_and_its_address(&machine, &container);
+    container_of_an_ended_task_cannot_be_started(&machine);
     crashing_release_is_rolled_back(&machine);
 }
 
@@ -54,14 +55,22 @@ fn await_runs(machine: &Machine, count: usize) {
     });
 }
 
-fn killed_container_hands_on_its_address_and_cannot_be_started(machine: &Machine, container: &str) {
+fn killed_container_keeps_its_files_and_its_address(machine: &Machine, container: &str) {
     let address = machine.shell("web", "busybox hostname -i");
 
     machine.engine.docker(&format!("kill {container}"));
-    await_runs(machine, 1);
+    await_runs(machine, 6);
 
     assert_eq!(machine.shell("web", "busybox hostname -i"), address);
     assert_has(&machine.shell("web", "busybox nslookup -type=a shop_web."), &address);
+}
+
+fn container_of_an_ended_task_cannot_be_started(machine: &Machine) {
+    let container = machine.container("web");
+
+    machine.run("up --force-recreate");
+    await_runs(machine, 1);
+
     assert_has(
         &machine.engine.try_docker(&format!("start {container}")).expect_err("it has ended"),
         ".hosts",

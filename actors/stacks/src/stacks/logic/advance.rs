@@ -132,7 +132,7 @@ impl Batch<'_> {
             if let ServiceWrite::Put(valid) = &write {
                 check_networks(tx, valid.spec())?;
             }
-            write.apply(tx, step, &self.revision, self.now, random)?;
+            write.apply(tx, step, stack.chores.as_ref(), &self.revision, self.now, random)?;
         }
 
         let only_releases_ports = !is_apply;

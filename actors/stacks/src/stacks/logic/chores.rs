@@ -1,15 +1,17 @@
 //! The state of the *chores* of a rollout: what the leader has nodes do before it writes any service, and what it
 //! withdraws after a failure.
 
+use actors_placement::kept_container::{has_container, has_same_settings};
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     finding::Finding,
-    swarm::{LocalVolume, RolloutChores, Stack, stack_revision::State},
+    objects::{Service, Task},
+    swarm::{LocalVolume, ReplaceCause, RolloutChores, Stack, StackContent, stack_revision::State},
 };
-use rollout::object::mode::scale_spec;
+use rollout::{compare, object::mode::scale_spec};
 
-use super::{observe, revisions, rights::AuthorRights, service_write::rewrite_service};
+use super::{content, observe, revisions, rights::AuthorRights, service_write::rewrite_service};
 use crate::control::{Error, logic::service::UpdateKind, validate::ValidService};
 
 /// How many findings a stack keeps.
@@ -84,7 +86,32 @@ pub fn stop_service(
 
     let mut spec = (*service.spec).clone();
     scale_spec(&mut spec, 0).map_err(Error::invalid)?;
+
+    // Scaling down removes all but the stopped tasks.
+    if step.cause() == ReplaceCause::StoppedForHooks {
+        let planned = content::load(tx, &stack.name, &stack.revisions[0])?;
+        let kept = task_with_kept_container(tx, service, &planned);
+
+        if let Some(stopped) = kept.and_then(Task::stopped_with_service) {
+            tx.update(stopped)?;
+        }
+    }
+
     rewrite_service(tx, step, &ValidService::checked_before(spec), UpdateKind::Update, now)
+}
+
+/// Returns the task of a single replica whose container can serve the `planned` spec too.
+fn task_with_kept_container<'v>(
+    view: &'v View,
+    service: &Service,
+    planned: &StackContent,
+) -> Option<&'v Task> {
+    let wanted = content::specs(planned).find(|spec| spec.name() == service.spec.name())?;
+    let written = compare::updated(&service.spec, wanted.clone())?.task?;
+
+    let with_container = view.tasks_of_service(&service.id).filter(|task| has_container(task));
+    let last = with_container.max_by_key(|task| task.created_index)?;
+    has_same_settings(&last.spec, &written).then_some(last)
 }
 
 /// Records that a copy is emptied, so that a new leader does not set its files aside again.

@@ -8,7 +8,7 @@ use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
     objects::Service,
-    swarm::{ReplaceCause, RolloutStep, Stack, StackRevision, rollout_step::Action},
+    swarm::{RolloutChores, RolloutStep, Stack, StackRevision, rollout_step::Action},
     wire::{self, ServiceSpec},
 };
 use rand::Rng;
@@ -85,6 +85,7 @@ impl ServiceWrite {
         self,
         tx: &mut Transaction,
         step: &RolloutStep,
+        chores: Option<&RolloutChores>,
         revision: &StackRevision,
         now: Timestamp,
         random: &mut impl Rng,
@@ -113,30 +114,22 @@ impl ServiceWrite {
             now,
         )?;
 
-        correct_after_update(tx, step, &before)
+        if chores.is_some_and(|chores| stops_service(chores, &step.name)) {
+            undo_stop_in_previous_spec(tx, &step.service_id)?;
+        }
+
+        // Recording the update as a restart lets the new tasks take over the containers of the old ones.
+        if is_restart(step.cause()) {
+            let after = service::get(tx, &step.service_id)?.clone();
+            restart_counters::record(tx, &before, &after)?;
+        }
+        Ok(())
     }
 }
 
-/// Corrects what an ordinary update gets wrong if the rollout has stopped the service, or only restarts it.
-/// `before` is the service as it was before the update.
-fn correct_after_update(
-    tx: &mut Transaction,
-    step: &RolloutStep,
-    before: &Service,
-) -> Result<(), Error> {
-    let cause = step.cause();
-    let was_stopped_by_rollout =
-        matches!(cause, ReplaceCause::RenewedVolumes | ReplaceCause::StoppedForHooks);
-    if was_stopped_by_rollout {
-        undo_stop_in_previous_spec(tx, &step.service_id)?;
-    }
-
-    // Recording the update as a restart lets the new tasks take over the containers of the old ones.
-    if is_restart(cause) {
-        let after = service::get(tx, &step.service_id)?.clone();
-        restart_counters::record(tx, before, &after)?;
-    }
-    Ok(())
+/// Whether a rollout stops a service before it writes any.
+fn stops_service(chores: &RolloutChores, name: &str) -> bool {
+    chores.renewals.iter().any(|renewal| renewal.service == name && !renewal.keeps_running)
 }
 
 /// Gives the previous spec of a service the present number of replicas. It has none after the stop for

@@ -72,6 +72,7 @@ fn causes_for_which_compose_keeps_a_container_count_as_restarts() {
         ReplaceCause::RestartedDependency,
         ReplaceCause::ReplacedNetworkOwner,
         ReplaceCause::EditedFile,
+        ReplaceCause::ChangedFolder,
         ReplaceCause::ReplacedFolder,
         ReplaceCause::ChangedLink,
         ReplaceCause::FailedUpdate,

@@ -288,6 +288,11 @@ impl ServiceScan {
                 let unstopped = tasks.iter().filter(|task| task.stopped_with_service().is_some());
                 changes.extend(unstopped.map(|task| SlotChange::Stop(task.id.clone())));
             }
+            // A rollout that stops a service for its hooks only takes away its replicas.
+            Some(DesiredService { replicas: 0, .. }) => {
+                let unstopped = tasks.into_iter().filter(|task| !task.is_stopped_with_service());
+                changes.extend(unstopped.filter_map(removed));
+            }
             // The old tasks of a slot that is filled again stay as its history.
             Some(_) if place.is_none() && self.is_free(slot) => {}
             Some(_) | None => changes.extend(tasks.into_iter().filter_map(removed)),

@@ -71,7 +71,14 @@ impl Submission {
                 valid.check_certificates(view).map_err(refusal)?;
             }
             write
-                .apply(&mut copy, step, &self.revision, Timestamp::default(), random)
+                .apply(
+                    &mut copy,
+                    step,
+                    Some(&self.plan.chores),
+                    &self.revision,
+                    Timestamp::default(),
+                    random,
+                )
                 .map_err(refusal)?;
         }
         self.check_data_is_together(view, &copy)
