@@ -123,6 +123,44 @@ fn replicas_keep_the_volumes_of_their_image_if_only_their_service_is_removed() {
     }
 }
 
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn replicas_that_were_removed_as_orphans_return_to_the_volumes_of_their_image() {
+    let machine = machine_with_database();
+    let other = format!("db: {{{QUICK}}}");
+    let both = format!("web: {{{QUICK}, image: database, scale: 2}}, {other}");
+    machine.write_services(&both);
+    machine.run("up");
+    shell_in_replicas(&machine, "printf a >/state/rows");
+
+    for services in [other, both] {
+        machine.write_services(&services);
+        machine.run("up --remove-orphans");
+    }
+
+    assert_eq!(shell_in_replicas(&machine, "cat /state/rows"), ["a", "a"]);
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn service_keeps_the_volume_of_its_image_in_another_mode() {
+    let machine = machine_with_database();
+    let deploy = |mode: &str| {
+        let keys =
+            format!("image: database, deploy: {{mode: {mode}, update_config: {{monitor: 1s}}}}");
+        machine.write_services(&format!("web: {{{QUICK}, {keys}}}"));
+        machine.run("up");
+    };
+    deploy("replicated");
+    machine.shell("web", "printf row >/state/rows");
+
+    for mode in ["global", "replicated"] {
+        machine.run("service rm shop_web");
+        deploy(mode);
+        assert_eq!(machine.shell("web", "cat /state/rows"), "row", "{mode}");
+    }
+}
+
 /// Deploys the job `init`, which runs a script in an image and is awaited by `web`.
 fn deploy_job(machine: &Machine, image: &str, script: &str) -> Result<String, String> {
     let awaited = "depends_on: {init: {condition: service_completed_successfully}}";

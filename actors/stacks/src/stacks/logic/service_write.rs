@@ -17,7 +17,7 @@ use rollout::{
     planner::{Operation, Planner, is_change},
 };
 
-use super::{observe, reserved_ids, revisions};
+use super::{data_record, observe, reserved_ids, revisions};
 use crate::control::{
     Error,
     logic::{
@@ -92,7 +92,7 @@ impl ServiceWrite {
     ) -> Result<(), Error> {
         let mut valid = match self {
             Self::Put(valid) => valid,
-            Self::Remove => return service::remove(tx, &step.service_id),
+            Self::Remove => return data_record::remove_service(tx, &step.service_id),
         };
         // A rollback updates all tasks, and does not first try its spec on a few canary tasks.
         valid.is_restored = revisions::is_rollback(revision);
