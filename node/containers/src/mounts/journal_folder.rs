@@ -108,10 +108,10 @@ impl JournalFolder {
         !self.journals().is_empty() || JOURNAL_ENDINGS.iter().any(is_unconfirmed)
     }
 
-    /// Returns the inode with which the name of a folder in the store of the node begins.
-    pub(super) fn inode(&self) -> Option<u64> {
-        let (inode, _birth) = self.0.file_name()?.to_str()?.split_once('-')?;
-        inode.parse().ok()
+    /// Whether this is the folder in the store of the node for a file with an inode.
+    pub(super) fn is_named_after(&self, inode: u64) -> bool {
+        let name = self.0.file_name().unwrap_or_default();
+        name.to_string_lossy().starts_with(&format!("{inode}-"))
     }
 
     /// Returns when the newest journal was saved.

@@ -70,7 +70,7 @@ impl FormerFile {
     }
 
     fn resembles(&self, entry: &DirEntry) -> bool {
-        self.journals.inode() == Some(entry.ino())
+        self.journals.is_named_after(entry.ino())
             || self.path.file_name() == Some(&entry.file_name())
     }
 }
