@@ -194,13 +194,7 @@ impl EngineVolumes {
         let containers = read(&self.node.engine, list).await?;
 
         let of_container = |container| compose_volumes::of_container(container, project);
-        let mut places = Vec::from_iter(containers.iter().flat_map(of_container));
-
-        let with_data = spawn_blocking(move || {
-            places.retain(compose_volumes::may_have_data);
-            places
-        });
-        with_data.await.map_err(|panic| StorageError(panic.to_string()))
+        Ok(compose_volumes::with_data(containers.iter().flat_map(of_container).collect()).await)
     }
 
     /// Returns a folder for temporary copies, on the disk of the state directory.

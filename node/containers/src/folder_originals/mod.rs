@@ -4,7 +4,6 @@
 mod renames;
 #[cfg(test)]
 mod tests;
-mod tracked_files;
 
 use std::{
     io,
@@ -16,11 +15,15 @@ use bollard::query_parameters::ListContainersOptions;
 use node_os::blocking::spawn_blocking;
 use protocol::swarm::{FolderOriginal, ProjectPath, folder_original::Step};
 
-use self::{renames::OriginalPath, tracked_files::TrackedFiles};
+use self::renames::OriginalPath;
 use crate::{
     engine::answers::{self, items, text},
     mounted_paths::MountedPaths,
-    mounts::{folder_places::FolderFacts, superseded_folders::SupersededFolders},
+    mounts::{
+        folder_places::FolderFacts,
+        superseded_folders::SupersededFolders,
+        tracked_files::{self, TrackedFiles},
+    },
     read,
     volumes::EngineVolumes,
 };

@@ -1,8 +1,10 @@
 //! Finds the anonymous volumes and the folders of the containers that Docker Compose has created. Only those containers tell
 //! whose they are.
 
-use std::path::Path;
+use std::{io, path::PathBuf, time::Duration};
 
+use futures_util::future::join_all;
+use node_os::blocking::spawn_blocking;
 use protocol::{
     compose_container::{CONFIG_HASH_LABEL, ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_KEY_LABEL},
     image_volume::is_generated_name,
@@ -10,8 +12,9 @@ use protocol::{
     swarm::{ProjectOrigin, UsedPlace, data_use::Kind},
 };
 use serde_json::Value;
+use tokio::time::timeout;
 
-use super::folder_places::has_files;
+use super::{folder_places::FolderFacts, tracked_files::is_all_tracked};
 use crate::{
     engine::answers::{items, text},
     plan::TASK_LABEL,
@@ -20,7 +23,10 @@ use crate::{
 const FOLDER_LABEL: &str = "com.docker.compose.project.working_dir";
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
-/// Returns the anonymous volumes and writable paths of a listed container, if that is one of Compose's replicas in a project.
+/// How long the node waits for a path, which may be on a mount that hangs. The leader waits five seconds for its answer.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Returns the anonymous volumes and the paths of a listed container, if that is one of Compose's replicas in a project.
 pub(crate) fn of_container(container: &Value, project: &str) -> Vec<UsedPlace> {
     let labels = &container["Labels"];
     let is_of_compose = labels[CONFIG_HASH_LABEL].is_string() && labels[TASK_LABEL].is_null();
@@ -36,7 +42,7 @@ pub(crate) fn of_container(container: &Value, project: &str) -> Vec<UsedPlace> {
     let mut places = Vec::new();
     for mount in items(&container["Mounts"]) {
         let Some((kind, location)) = source_of(mount) else { continue };
-        if mount["RW"].as_bool() != Some(false) {
+        if kind == Kind::NodePath || mount["RW"].as_bool() != Some(false) {
             places.push(UsedPlace {
                 service: text(&labels[SERVICE_KEY_LABEL]).to_owned(),
                 generation: created_seconds.saturating_mul(NANOS_PER_SECOND),
@@ -49,10 +55,36 @@ pub(crate) fn of_container(container: &Value, project: &str) -> Vec<UsedPlace> {
     places
 }
 
-/// Whether a place is a volume, or a folder with files. This reads the disk.
-pub(crate) fn may_have_data(place: &UsedPlace) -> bool {
-    let path = Path::new(&place.location);
-    !place.is_path() || (path.is_dir() && has_files(path))
+/// Returns the volumes among some places, and the paths that may have files which exist nowhere else.
+pub(crate) async fn with_data(places: Vec<UsedPlace>) -> Vec<UsedPlace> {
+    let look = async |place: UsedPlace| {
+        let is_kept = !place.is_path() || is_true_or_late(has_data(&place), LOOK_TIMEOUT).await;
+        is_kept.then_some(place)
+    };
+    join_all(places.into_iter().map(look)).await.into_iter().flatten().collect()
+}
+
+async fn is_true_or_late(answer: impl Future<Output = bool>, limit: Duration) -> bool {
+    timeout(limit, answer).await.unwrap_or(true)
+}
+
+/// Whether a path has files that the repository of its project lacks. A path that this daemon cannot read counts.
+async fn has_data(place: &UsedPlace) -> bool {
+    let path = PathBuf::from(&place.location);
+    let project = PathBuf::from(place.origin.as_ref().map_or("", |origin| &origin.folder));
+
+    let look = move || -> io::Result<Option<(PathBuf, PathBuf)>> {
+        if !FolderFacts::of(&path)?.is_some_and(|facts| facts.has_files) {
+            return Ok(None);
+        }
+        Ok(Some((path.canonicalize()?, project.canonicalize()?)))
+    };
+
+    match spawn_blocking(look).await {
+        Ok(Ok(Some((path, project)))) => !is_all_tracked(&path, &project).await,
+        Ok(Ok(None)) => false,
+        Ok(Err(_)) | Err(_) => true,
+    }
 }
 
 fn source_of(mount: &Value) -> Option<(Kind, &str)> {
@@ -67,6 +99,8 @@ fn source_of(mount: &Value) -> Option<(Kind, &str)> {
 
 #[cfg(test)]
 mod tests {
+    use std::{fs, future, path::Path, process::Command};
+
     use serde_json::json;
 
     use super::*;
@@ -95,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn only_writable_paths_are_found() {
+    fn paths_are_found_also_if_they_are_read_only() {
         let mut with_paths = container();
         with_paths["Mounts"] = json!([
             {"Type": "bind", "Source": "/srv/shop/data", "Destination": "/data", "RW": true},
@@ -104,8 +138,65 @@ mod tests {
 
         let places = of_container(&with_paths, "shop");
 
-        assert_eq!(Vec::from_iter(places.iter().map(|place| place.target.as_str())), ["/data"]);
+        assert_eq!(
+            Vec::from_iter(places.iter().map(|place| place.target.as_str())),
+            ["/data", "/html"]
+        );
         assert!(places.iter().all(UsedPlace::is_path));
+    }
+
+    #[tokio::test]
+    async fn only_files_that_git_lacks_are_data() {
+        let project = tempfile::tempdir().unwrap();
+        let html = project.path().join("html");
+        let page = html.join("index.html");
+        let git = |words: &[&str]| {
+            assert!(
+                Command::new("git")
+                    .args(words)
+                    .current_dir(&project)
+                    .output()
+                    .unwrap()
+                    .status
+                    .success()
+            );
+        };
+        let place_at = |path: &Path| UsedPlace {
+            origin: Some(ProjectOrigin {
+                folder: project.path().display().to_string(),
+                ..Default::default()
+            }),
+            ..UsedPlace::at(Kind::NodePath, "/data", path.to_str().unwrap())
+        };
+        fs::create_dir(&html).unwrap();
+        assert!(!has_data(&place_at(&html)).await);
+
+        fs::write(&page, "tracked").unwrap();
+        assert!(has_data(&place_at(&page)).await);
+
+        fs::write(project.path().join(".gitignore"), "*.db").unwrap();
+        git(&["init"]);
+        git(&["add", "."]);
+        assert!(!has_data(&place_at(&html)).await);
+
+        fs::write(html.join("app.db"), "rows").unwrap();
+        assert!(has_data(&place_at(&html)).await);
+
+        fs::write(&page, "written by a task").unwrap();
+        assert!(has_data(&place_at(&page)).await);
+
+        git(&["update-index", "--assume-unchanged", "html/index.html"]);
+        assert!(has_data(&place_at(&page)).await);
+
+        // A wiki keeps its pages in a repository of its own.
+        git(&["init", "html"]);
+        git(&["-C", "html", "add", "."]);
+        assert!(has_data(&place_at(&html)).await);
+    }
+
+    #[tokio::test]
+    async fn path_that_hangs_counts_as_data() {
+        assert!(is_true_or_late(future::pending(), Duration::ZERO).await);
     }
 
     #[test]

@@ -15,5 +15,6 @@ pub(crate) mod packed_files;
 pub(crate) mod remounted_files;
 pub(crate) mod source_disks;
 pub(crate) mod superseded_folders;
+pub(crate) mod tracked_files;
 pub(crate) mod used_folders;
 pub(crate) mod used_places;

@@ -8,6 +8,7 @@ use protocol::{
     swarm::{DataFacts, FoundData, UsedPlace},
     wire::{Mount, ServiceSpec},
 };
+use rollout::plan::data::file_targets;
 
 use super::{FoundUses, describe};
 use crate::data::DataPlan;
@@ -49,16 +50,17 @@ impl FoundUses<'_> {
         plan.findings.push(self.stop_unless_left(service, finding));
     }
 
-    /// Names the `folders` of Compose in whose place a service would get a volume with the files of the client.
+    /// Names the `folders` of Compose in whose place a service would get other files. The client has dropped
+    /// those that it sends itself, and those that are no data.
     fn report_compose_folders(
         &self,
         plan: &mut DataPlan,
         spec: &ServiceSpec,
         mut folders: Vec<&UsedPlace>,
     ) {
-        folders.retain(|folder| {
-            let mount = mount_at(spec, &folder.target);
-            mount.is_some_and(|mount| !mount.readonly && mount.stands_for_project_path())
+        folders.retain(|folder| match mount_at(spec, &folder.target) {
+            Some(mount) => !folder.is_source_of(mount) || folder.is_away_from(spec),
+            None => file_targets(spec).contains(&folder.target.as_str()),
         });
         if folders.is_empty() {
             return;

@@ -286,3 +286,25 @@ fn folder_of_compose_is_not_replaced_by_a_sent_one() {
 
     assert!(plan.findings.iter().any(|finding| finding.is_harm));
 }
+
+#[test]
+fn folder_of_compose_is_not_replaced_by_a_path_elsewhere() {
+    let is_refused_with = |path: &str, node_id: &str| {
+        let folder =
+            FoundVolume { name: "/srv/db".into(), node_id: "a".into(), ..Default::default() };
+        let compose_volumes = vec![place_in(&folder, Kind::NodePath, &database(), "/data")];
+        let facts = facts_with(FoundData { compose_volumes, ..Default::default() });
+
+        let mut spec = database();
+        spec.require_node(node_id);
+        let mount = Mount { source: path.into(), target: "/data".into(), ..Default::default() };
+        spec.container_mut().unwrap().mounts.push(mount);
+
+        let plan = plan_data(&[&spec], &[], &facts, &Running::new(), &Default::default());
+        plan.findings.iter().any(|finding| finding.is_harm)
+    };
+
+    assert!(!is_refused_with("/srv/db", "a"));
+    assert!(is_refused_with("/srv/db", "b"));
+    assert!(is_refused_with("/srv/clone/db", "a"));
+}

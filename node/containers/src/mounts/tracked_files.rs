@@ -17,7 +17,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What Git tracks at a path.
 #[derive(Debug, PartialEq)]
-pub(super) enum TrackedFiles {
+pub(crate) enum TrackedFiles {
     /// Nothing but these placeholders, such as `.gitkeep`, which only make a clone have the folder. There may be none.
     Placeholders(Vec<OsString>),
     Content,
@@ -25,28 +25,48 @@ pub(super) enum TrackedFiles {
     Unknown,
 }
 
-pub(super) async fn find(path: &Path) -> TrackedFiles {
-    let Some(repository) = path.ancestors().find(|folder| folder.join(".git").exists()) else {
+pub(crate) async fn find(path: &Path) -> TrackedFiles {
+    let Some(repository) = repository_of(path) else {
         return TrackedFiles::Placeholders(Vec::new());
     };
     let inner = path.strip_prefix(repository).unwrap_or(path);
 
-    match list_files(repository, inner).await {
+    match list_files(repository, inner, &[]).await {
         Some(listing) => classify(&listing, inner),
         None => TrackedFiles::Unknown,
     }
 }
 
-/// Returns the tracked paths within `inner`, each followed by a zero byte.
-async fn list_files(repository: &Path, inner: &Path) -> Option<Vec<u8>> {
+/// Whether the repository of a `project` folder has every file at a path as it is now.
+pub(crate) async fn is_all_tracked(path: &Path, project: &Path) -> bool {
+    let Some(repository) = repository_of(path).filter(|top| project.starts_with(top)) else {
+        return false;
+    };
+    let inner = path.strip_prefix(repository).unwrap_or(path);
+
+    let flags = ["-v", "--stage", "--modified", "--others", "--directory", "--no-empty-directory"];
+    let Some(listing) = list_files(repository, inner, &flags).await else { return false };
+
+    // Any other tag is that of a changed, untracked or unwatched file. Git does not look into a submodule.
+    let is_unchanged = |line: &[u8]| line.starts_with(b"H ") && !line.starts_with(b"H 160000");
+    let mut lines = listing.split(|byte| *byte == 0).filter(|line| !line.is_empty());
+    !listing.is_empty() && lines.all(is_unchanged)
+}
+
+fn repository_of(path: &Path) -> Option<&Path> {
+    path.ancestors().find(|folder| folder.join(".git").exists())
+}
+
+/// Returns what `git ls-files` lists within `inner`. Each entry is followed by a zero byte.
+async fn list_files(repository: &Path, inner: &Path, flags: &[&str]) -> Option<Vec<u8>> {
     let owner = repository.join(".git").symlink_metadata().ok()?;
 
     // The settings of a repository can name programs, so Git gets only the rights of its owner.
     let mut git = Command::new("git");
     git.uid(owner.uid()).gid(owner.gid());
     git.env_clear().envs(env::var_os("PATH").map(|folders| ("PATH", folders)));
-    git.args(["--literal-pathspecs", "-c", "core.fsmonitor=", "ls-files", "-z", "--"]);
-    git.arg(Path::new(".").join(inner));
+    git.args(["--literal-pathspecs", "-c", "core.fsmonitor=", "ls-files", "-z"]);
+    git.args(flags).arg("--").arg(Path::new(".").join(inner));
     git.current_dir(repository).stdin(Stdio::null()).kill_on_drop(true);
 
     let answer = timeout(ANSWER_TIMEOUT, git.output()).await.ok()?;
