@@ -28,7 +28,7 @@ use super::{
     folder_calls::announce as announce_folder,
     follow::{LocalPlan, OnFailure, RolloutView, SubmittedRevision},
     images::ImageResolution,
-    options::DeployOptions,
+    options::{DeployOptions, RunWrites},
     plan,
     project::PreparedProject,
     prune,
@@ -275,12 +275,12 @@ impl<'d> Deployment<'d> {
     }
 
     /// Checks the stack and writes the objects that its services refer to, but no service. Returns their specs.
-    /// Also stores the places of the mounts at `written_targets`, unless they are among the `recorded` ones.
+    /// Also stores the folders that are `written` by a run, except the places among the `recorded` ones.
     pub(super) async fn stage(
         mut self,
         client: &mut Client,
         recorded: &BTreeMap<String, MountPlace>,
-        written_targets: &[String],
+        written: RunWrites,
     ) -> Result<Vec<ServiceSpec>, Error> {
         let mut plan = self.checked_plan(client).await?;
         if !self.flags.manner.dry_run {
@@ -291,10 +291,12 @@ impl<'d> Deployment<'d> {
         let placed = specs.iter().filter_map(ServiceSpec::places).flat_map(|places| &places.mounts);
         for mount in placed {
             let has_new_place = !mount.place_id.is_empty() && !recorded.contains_key(&mount.key);
-            if has_new_place && written_targets.contains(&mount.target) {
+            if has_new_place && written.targets.contains(&mount.target) {
                 self.request.keys_of_run.push(mount.key.clone());
             }
         }
+
+        self.request.keys_of_run.extend(written.flag_keys);
 
         // Otherwise an `up` from another checkout would choose other places, and miss what the run writes.
         if !self.request.keys_of_run.is_empty() && !self.flags.manner.dry_run {

@@ -68,9 +68,8 @@ pub(super) struct DeployOptions {
     /// Whether the services are only checked for a run that has a command of its own.
     #[arg(skip)]
     pub(super) has_run_command: bool,
-    /// The paths in the container at which a run writes to bind mounts of the files. The project records their new places.
     #[arg(skip)]
-    pub(super) written_by_run: Vec<String>,
+    pub(super) written_by_run: Box<RunWrites>,
     /// Whether only the files of a project are sent, for `restart`.
     #[arg(skip)]
     pub(super) is_for_restart: bool,
@@ -92,6 +91,15 @@ pub(super) struct DeployOptions {
     /// The names of the services that `up --renew-anon-volumes` gives empty anonymous volumes.
     #[arg(skip)]
     pub(super) renewed: BTreeSet<String>,
+}
+
+/// The folders to which a run writes. The project records them, so that an `up` from another checkout finds their files.
+#[derive(Clone, Default)]
+pub(super) struct RunWrites {
+    /// The paths in the container of the bind mounts in the files.
+    pub(super) targets: Vec<String>,
+    /// The keys of the folders in the project that `--volume` mounts from this machine.
+    pub(super) flag_keys: Vec<String>,
 }
 
 /// Which images a command builds.

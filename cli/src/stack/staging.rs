@@ -120,7 +120,7 @@ async fn check_and_upload(
         project::prepare(client, &mut stack, &running, &stored, options, &mut report.findings);
     let prepared = preparation.await?;
 
-    let written_targets = project::targets_to_record(&stack, &stored, options);
+    let written = project::writes_to_record(&stack, &stored, options);
     let request = DeployStackRequest {
         ticket: stored.ticket,
         restrictions: stored.restrictions,
@@ -130,5 +130,5 @@ async fn check_and_upload(
         ..Default::default()
     };
     let deployment = Deployment::new(&stack, options, request, &prepared, report);
-    deployment.stage(client, &stored.places, written_targets).await
+    deployment.stage(client, &stored.places, written).await
 }

@@ -18,6 +18,7 @@ use crate::{
     mounts::links::follow_links_to_empty_folders,
     mounts::moves::{PathChanges, expects_data_in, record_checked_places, record_folder},
     mounts::renamed::{RenameEvidence, follow_renamed_folders},
+    mounts::second_names::replace_second_names,
     mounts::superseded::check_no_superseded_path,
 };
 
@@ -34,7 +35,7 @@ pub(super) fn plan(
     tasks: &ObservedTasks,
     prepared: &mut PreparedDeployment,
 ) -> Result<(), PreparationRefusal> {
-    let checkout = request.checkout.take().unwrap_or_default();
+    let mut checkout = request.checkout.take().unwrap_or_default();
     let preparation = &mut prepared.preparation;
     let stored = &project.places;
 
@@ -53,6 +54,16 @@ pub(super) fn plan(
     let mut base_record =
         if request.resets_places { ProjectRecord::default() } else { after_moves.clone() };
     let foreign_places = keys.take_foreign_places(&wanted, &mut base_record)?;
+
+    // From here on, each folder has one name.
+    let in_files =
+        specs_mut(&mut request.services).chain(specs_mut(&mut request.unselected_services));
+    preparation.findings.extend(replace_second_names(
+        in_files.collect(),
+        &mut checkout,
+        project,
+        &base_record,
+    ));
     let mut record =
         replace_bind_mounts(request, &checkout, project, tasks, base_record, preparation)?;
     record.places.extend(foreign_places);

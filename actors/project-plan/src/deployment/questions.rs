@@ -8,18 +8,19 @@ use std::{
 use protocol::{
     local_volume::{is_name, is_system_path},
     swarm::{
-        ListLocalVolumesResponse, MountSource, PrepareRequest, ProjectCheckout, ProjectRecord,
+        ListLocalVolumesResponse, PrepareRequest, ProjectCheckout, ProjectRecord,
+        mount_source::Declaration,
     },
     wire::{ServiceSpec, service_spec::Mode},
 };
 
 use super::specs;
-use crate::mounts::moves::PathChanges;
+use crate::mounts::{moves::PathChanges, sources::key_in_folder};
 
 /// The questions for all nodes.
 #[derive(Debug, Default)]
 pub struct NodeQuestions {
-    /// Which nodes lack these absolute paths that the project reads, such as `/etc/letsencrypt`?
+    /// Which nodes lack these absolute paths that the project reads or begins to write, such as `/etc/letsencrypt`?
     pub paths: BTreeSet<String>,
     /// Does any node have these volumes, each of which stands for a folder of a node?
     pub volumes: BTreeSet<String>,
@@ -37,7 +38,7 @@ impl NodeQuestions {
             // As under Compose, a service runs on the node with the project folder, unless its files place it.
             let runs_on_client_node = !checkout.node_id.is_empty() && !has_own_placement(spec);
             if !runs_on_client_node {
-                questions.paths.extend(read_paths_of_node(spec, checkout));
+                questions.paths.extend(unplaced_paths_of_node(spec, checkout, record));
             }
             questions.paths.extend(earlier_paths_of_empty_sources(spec, checkout, record));
             questions.volumes.extend(folder_volumes(spec));
@@ -85,23 +86,32 @@ fn has_own_placement(spec: &ServiceSpec) -> bool {
     is_global || spec.group().is_some() || !spec.constraints().is_empty()
 }
 
-/// Returns the read-only sources of a service that are neither files of the project nor system paths.
-fn read_paths_of_node(spec: &ServiceSpec, checkout: &ProjectCheckout) -> Vec<String> {
+/// Returns the sources of a service that are neither files of the project nor system paths, except the writable ones that
+/// have a place.
+fn unplaced_paths_of_node(
+    spec: &ServiceSpec,
+    checkout: &ProjectCheckout,
+    record: &ProjectRecord,
+) -> Vec<String> {
     let mut paths = Vec::new();
 
-    for mount in spec.bind_mounts().filter(|mount| mount.readonly) {
+    for mount in spec.bind_mounts() {
         let source = checkout.sources.get(&mount.source);
         let is_relative = source.is_some_and(|source| source.written_path.is_some());
         let is_of_project = is_relative || Path::new(&mount.source).starts_with(&checkout.folder);
 
-        if !is_of_project && !is_system_path(&mount.source) {
+        let key = key_in_folder(&mount.source, source, Path::new(&checkout.folder));
+        let is_placed = !mount.readonly && record.places.contains_key(&key);
+
+        if !is_of_project && !is_placed && !is_system_path(&mount.source) {
             paths.push(mount.source.clone());
         }
     }
     paths
 }
 
-/// Returns the paths in the recorded project folder for the read-only sources of a service that have no files in this one.
+/// Returns the paths in the recorded project folder for the sources of a service that have no files in this one. A writable
+/// source counts only on another machine, until it has a place.
 fn earlier_paths_of_empty_sources(
     spec: &ServiceSpec,
     checkout: &ProjectCheckout,
@@ -113,10 +123,19 @@ fn earlier_paths_of_empty_sources(
     }
 
     let mut paths = Vec::new();
-    for mount in spec.bind_mounts().filter(|mount| mount.readonly) {
-        let lacks_files = checkout.sources.get(&mount.source).is_some_and(MountSource::lacks_files);
+    for mount in spec.bind_mounts() {
+        let Some(source) = checkout.sources.get(&mount.source) else { continue };
+        let key = key_in_folder(&mount.source, Some(source), Path::new(&checkout.folder));
 
-        if lacks_files && let Ok(inner) = Path::new(&mount.source).strip_prefix(&checkout.folder) {
+        let needs_earlier_files = if mount.readonly {
+            source.lacks_files()
+        } else {
+            let has_no_source = source.lacks_files() || source.declaration() == Declaration::Data;
+            has_no_source && checkout.node_id.is_empty() && !record.places.contains_key(&key)
+        };
+        if needs_earlier_files
+            && let Ok(inner) = Path::new(&mount.source).strip_prefix(&checkout.folder)
+        {
             // Collecting the components drops a trailing slash.
             let path = PathBuf::from_iter(&Path::new(&record.folder).join(inner));
             paths.push(path.display().to_string());

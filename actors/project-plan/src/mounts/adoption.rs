@@ -163,10 +163,13 @@ impl MountPlanner<'_> {
         innermost.filter(|(_, place)| !place.path.is_empty() && !place.node_id.is_empty())
     }
 
-    /// Returns the path at which other services have the data of a source, if all its users can mount that path.
+    /// Returns the path at which a node has the data of a source, if all its users can mount that path.
     fn path_on_node(&self, source: &SharedSource<'_>) -> Option<MountPlace> {
         let mount = source.mount;
-        let place = self.path_in_direct_folder(mount).or_else(|| self.path_of_reader(mount))?;
+        let place = self
+            .path_in_direct_folder(mount)
+            .or_else(|| self.path_of_reader(mount))
+            .or_else(|| self.path_in_recorded_folder(mount))?;
 
         // A service on this node gets that path without a place, unless an earlier deployment has sent it its files.
         let needs_no_place =
@@ -241,6 +244,30 @@ impl MountPlanner<'_> {
             is_related && service.is_pinned && service.mounts.iter().any(is_within)
         })?;
         Some(place_at(reader.node_id.as_deref()?, &path))
+    }
+
+    /// Returns the path that a node has in the recorded project folder for a writable source without files on another machine.
+    /// `run --volume` may have filled it before any service had a place for it.
+    fn path_in_recorded_folder(&self, mount: &Mount) -> Option<MountPlace> {
+        let key = self.sources.key(mount);
+        let is_sent_empty = self.cluster.local_node.is_none()
+            && self.sources.is_writable(mount)
+            && self.has_no_source(mount);
+        if !is_sent_empty || self.sent_folder_around(mount).is_some() {
+            return None;
+        }
+
+        // With `--send-files` in that very folder, the user has asked for a volume.
+        let path = Path::new(&self.plan.record.folder).join(key.strip_prefix(PROJECT_FOLDER)?);
+        if self.resolved_path(mount) == path || self.has_other_key_within(&path, key) {
+            return None;
+        }
+
+        let place = place_at("", &path);
+        let is_home = |node_id: &str| self.plan.record.homes.values().any(|home| home == node_id);
+        let holders = self.nodes_with_path(&place.path).into_iter();
+        let node_id = holders.min_by_key(|node_id| !is_home(node_id))?;
+        Some(MountPlace { node_id: node_id.to_owned(), ..place })
     }
 
     /// Whether the project knows a path, or a part of it, by a name outside of `key`. That is the case for the earlier `./data`

@@ -292,8 +292,12 @@ impl MountPlanner<'_> {
         port_addresses(spec).into_iter().find_map(owner_of).map(|node| node.id.as_str())
     }
 
+    /// Returns the oldest node that can start a service, if possible one with the paths that the service mounts.
     fn oldest_node_for(&self, spec: &ServiceSpec) -> Result<String, String> {
-        match self.cluster.nodes.iter().find(|node| node.fitness_for(spec) == Fitness::StartsNow) {
+        let can_start = |node: &&Node| node.fitness_for(spec) == Fitness::StartsNow;
+        let nodes = self.cluster.nodes.iter().filter(can_start);
+
+        match nodes.min_by_key(|node| !self.meets_needs(spec, node)) {
             Some(node) => Ok(node.id.clone()),
             None => {
                 Err("no active node has a Docker engine and the required devices, and matches the \

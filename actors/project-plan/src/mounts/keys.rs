@@ -122,7 +122,8 @@ impl<'f> MountKeys<'f> {
                 let reason = format!(
                     "in this project, {key} is {path}, which has the data of {owner}: give the \
                      folder of {service} another name, or these compose files another `name:`; \
-                     only if {service} needs that data, mount that absolute path",
+                     if {service} is the new name of {owner}, run `up --remove-orphans`; only if \
+                     both need that data, mount that absolute path",
                     path = place.path
                 );
                 return Err(PreparationRefusal { service: service.to_owned(), reason });

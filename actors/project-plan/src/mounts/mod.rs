@@ -22,7 +22,8 @@ mod path_warnings;
 pub(crate) mod renamed;
 mod replacement;
 mod rewrite;
-mod sources;
+pub(crate) mod second_names;
+pub(crate) mod sources;
 pub mod superseded;
 mod together;
 mod volume_nodes;
@@ -137,7 +138,6 @@ pub fn plan(
     planner.find_copies_of_direct_data();
     planner.find_sources_inside_volumes();
     planner.find_sources_apart_from_their_data();
-    planner.find_folders_with_two_names();
 
     let planned = Vec::from_iter(specs.iter().map(|spec| &**spec));
     planner.find_services_apart_from_traefik(&planned);

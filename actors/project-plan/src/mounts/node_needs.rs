@@ -1,4 +1,4 @@
-//! What a service needs its node to have: the addresses of its ports, and the absolute paths that it reads.
+//! What a service needs its node to have: the addresses of its ports, and the absolute paths that it mounts.
 
 use std::fmt;
 
@@ -6,12 +6,12 @@ use protocol::{
     finding::FindingCode,
     fitness::Fitness,
     local_volume::is_system_path,
-    wire::{Node, ServiceSpec},
+    wire::{Mount, Node, ServiceSpec, node_status::State},
 };
 
 use super::{
     MountPlanner,
-    home::{has_address, port_addresses},
+    home::{has_address, is_spread, port_addresses},
 };
 use rollout::object::{listed, node};
 
@@ -47,12 +47,34 @@ impl MountPlanner<'_> {
         let mut needs = Vec::from_iter(port_addresses(spec).into_iter().map(NodeNeed::Address));
 
         for mount in spec.bind_mounts() {
-            let is_only_read = self.sources.is_of_node(mount) && !self.sources.is_writable(mount);
-            if is_only_read && !is_system_path(&mount.source) {
+            let is_data_of_node = self.sources.is_of_node(mount) && !is_system_path(&mount.source);
+            let is_needed = !self.sources.is_writable(mount) || self.has_earlier_data(mount, spec);
+            if is_data_of_node && is_needed {
                 needs.push(NodeNeed::Path(&mount.source));
             }
         }
         needs
+    }
+
+    /// Whether a node has a writable path that is new to the project. If none has it, any node can create it.
+    fn has_earlier_data(&self, mount: &Mount, spec: &ServiceSpec) -> bool {
+        let is_new = self.recorded_place(mount).is_none() && !is_spread(spec);
+        is_new && !self.nodes_with_path(&mount.source).is_empty()
+    }
+
+    /// Returns the IDs of the nodes that have confirmed a path, the oldest first.
+    pub(super) fn nodes_with_path(&self, path: &str) -> Vec<&str> {
+        let Some(missing) = &self.cluster.answers.missing_paths else { return Vec::new() };
+        let Some(lacking) = missing.nodes.get(path) else { return Vec::new() };
+
+        let has_path = |node: &&Node| {
+            let is_asked =
+                node.status.as_ref().is_some_and(|status| status.state() == State::Ready);
+            is_asked
+                && !missing.silent_node_ids.contains(&node.id)
+                && !lacking.ids.contains(&node.id)
+        };
+        self.cluster.nodes.iter().filter(has_path).map(|node| node.id.as_str()).collect()
     }
 
     /// Whether a node is known to lack something. The cluster knows one address of each node, so any node may have an

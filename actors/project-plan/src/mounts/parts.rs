@@ -7,7 +7,9 @@ use protocol::{
     project_path::volume_of,
     swarm::mount_source::Declaration,
     wire::{Mount, ServiceSpec},
+    writers::{is_named_like_configuration, is_named_like_state},
 };
+use rollout::plan::run_data::PROJECT_FOLDER;
 
 use super::MountPlanner;
 
@@ -24,12 +26,6 @@ impl MountPlanner<'_> {
         spec: &ServiceSpec,
         home: Option<&str>,
     ) -> Option<String> {
-        // A single file counts as configuration, and is uploaded by itself, unless the user has declared it as data.
-        let is_file = self.is_file(mount);
-        if is_file && !self.is_declared(mount, Declaration::Data) {
-            return None;
-        }
-
         let outer = self.sent_folder_around(mount)?;
         let key = self.sources.key(&outer);
         let volume = volume_of(self.project.stack, key);
@@ -44,10 +40,16 @@ impl MountPlanner<'_> {
             return Some(key.to_owned());
         }
 
-        // A service may already run with a separate copy of a read-only source, such as a secret. It keeps that copy:
+        let is_file = self.is_file(mount);
+        let is_plain_file = is_file && !self.is_declared(mount, Declaration::Data);
+        if is_plain_file && self.has_settings(mount, key) {
+            return None;
+        }
+
+        // A service may already run with a separate copy of a file or a read-only source. It keeps that copy:
         // switching to the volume would change its spec, and so restart it although the user has changed nothing.
         let has_copy = deployed.is_some() && self.has_deployed_copy(spec, mount);
-        let keeps_copy = has_copy && !self.sources.is_writable(mount);
+        let keeps_copy = has_copy && (is_plain_file || !self.sources.is_writable(mount));
         if keeps_copy {
             return None;
         }
@@ -57,6 +59,15 @@ impl MountPlanner<'_> {
             && !self.is_local(home)
             && self.can_run_beside(spec, slice::from_ref(&outer));
         can_use_volume.then(|| key.to_owned())
+    }
+
+    /// Whether a file inside the folder `outer_key` is one that only the user edits. It is then sent by itself, so that it
+    /// ties its service to no node.
+    fn has_settings(&self, file: &Mount, outer_key: &str) -> bool {
+        let may_be_saved = outer_key != PROJECT_FOLDER && is_named_like_state(&file.source);
+        let is_named_so = is_named_like_configuration(&file.source) && !may_be_saved;
+
+        is_named_so || self.is_declared(file, Declaration::Source)
     }
 
     /// Returns a mount of the innermost writable folder around a source that has a volume of its own.
@@ -73,7 +84,9 @@ impl MountPlanner<'_> {
                 None => self.cluster.local_node.is_none() && found.is_none(),
             };
 
-            let is_around = Path::new(&inner.source).starts_with(source);
+            // A link may lead out of the folder, whose volume then has only that link.
+            let is_around = Path::new(&inner.source).starts_with(source)
+                && self.resolved_path(inner).starts_with(self.resolved_path(&outer));
             if is_around && has_own_volume && self.sources.is_writable(&outer) {
                 found = Some(outer);
             }

@@ -103,6 +103,12 @@ impl MountPlanner<'_> {
         self.project.sources.get(&mount.source).map(MountSource::kind)
     }
 
+    /// Returns the source of a mount without its links.
+    pub(super) fn resolved_path<'m>(&'m self, mount: &'m Mount) -> &'m Path {
+        let found = self.project.sources.get(&mount.source);
+        Path::new(found.map_or(&mount.source, |found| &found.resolved_path))
+    }
+
     pub(super) fn is_file(&self, mount: &Mount) -> bool {
         matches!(self.kind_of(mount), Some(Kind::File | Kind::LargeFile))
     }
@@ -175,7 +181,7 @@ pub(super) fn key_of(source: &str, project: &ProjectFolder<'_>) -> String {
 }
 
 /// Like `key_of`, for a source that the client has `described` in a project `folder`.
-pub(super) fn key_in_folder(
+pub(crate) fn key_in_folder(
     source: &str,
     described: Option<&MountSource>,
     folder: &Path,

@@ -1,6 +1,6 @@
 //! Warns where services will not get what the user expects: their files, their machine, or the requests from Traefik.
 
-use std::{collections::BTreeMap, path::Path};
+use std::path::Path;
 
 use protocol::{finding::FindingCode, local_volume::is_system_path, wire::ServiceSpec};
 
@@ -95,35 +95,5 @@ impl MountPlanner<'_> {
                 self.findings.push(finding.with_remedy(remedy));
             }
         }
-    }
-
-    /// Warns if a folder gets a second volume, because it has a second name: through a link, or where
-    /// case is ignored, as on macOS.
-    pub(super) fn find_folders_with_two_names(&mut self) {
-        // A deployed name comes first, so that the remedy keeps its data.
-        let mut folders = Vec::from_iter(self.plan.folders.values());
-        folders.sort_by_key(|folder| self.is_new_source(&folder.key));
-
-        let mut keys_by_real_path = BTreeMap::new();
-        for folder in folders {
-            let Some(facts) = self.project.sources.get(&folder.source) else { continue };
-
-            let key = &folder.key;
-            let first_key = *keys_by_real_path.entry(&facts.resolved_path).or_insert(key);
-            if first_key != key && self.is_new_source(key) {
-                let message = format!(
-                    "{first_key} and {key} are one folder on this machine, but separate volumes \
-                     in the cluster"
-                );
-                let remedy = format!("to share the files, write {first_key} in all mounts");
-                let finding = FindingCode::MountElsewhere.about(key, message);
-                self.findings.push(finding.with_remedy(remedy));
-            }
-        }
-    }
-
-    /// Whether the cluster has no place for a source yet. Renaming any other could leave data behind.
-    fn is_new_source(&self, key: &str) -> bool {
-        !self.cluster.record.places.contains_key(key)
     }
 }

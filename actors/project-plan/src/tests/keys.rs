@@ -337,3 +337,39 @@ fn snapshot_with_the_identity_of_an_intact_folder_is_no_rename() {
     assert_eq!(first_source(&prepared), "/shop/snapshot");
     assert!(prepared.moved_folders.is_empty());
 }
+
+#[test]
+fn path_of_a_node_around_moved_data_causes_a_warning() {
+    let mut project = project();
+    project.places.places.insert("./data".into(), MountPlace::default());
+    project.former_folders.push(FormerFolder {
+        key: "./data".into(),
+        node_id: "n1".into(),
+        path: "/srv/shop/data".into(),
+        ..Default::default()
+    });
+    let mut request = request("/srv/shop", &[("backup", "/srv", "/srv")]);
+    for source in sources_mut(&mut request) {
+        source.written_path = None;
+    }
+
+    let findings = prepare(request, &project).preparation.findings;
+
+    let is_named = |message: &str| message.contains("/data/shop/data lacks the live data");
+    assert!(findings.iter().any(|one| is_named(&one.message)), "{findings:?}");
+}
+
+#[test]
+fn nodes_are_asked_for_a_writable_absolute_path_until_it_has_a_place() {
+    let mut request = request("/shop", &[("db", "/srv/db", "/srv/db")]);
+    request.checkout.as_mut().unwrap().node_id.clear();
+    for source in sources_mut(&mut request) {
+        source.written_path = None;
+    }
+    let mut record = project().places;
+    assert!(NodeQuestions::of(&request, &record).paths.contains("/srv/db"));
+
+    record.places.insert("/srv/db".into(), MountPlace::default());
+
+    assert!(NodeQuestions::of(&request, &record).paths.is_empty());
+}

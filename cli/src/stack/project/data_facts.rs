@@ -112,7 +112,13 @@ impl LocalData {
 
     /// Returns the other project folders on this node of which this one is a clone. `last_folder` is the one from which
     /// paths were last mounted.
-    pub(super) fn cloned_folders(&self, last_folder: &str) -> Vec<String> {
+    ///
+    /// With `--remove-orphans`, the user says that these files replace those of all other folders, so each counts.
+    pub(super) fn related_folders(
+        &self,
+        last_folder: &str,
+        options: &DeployOptions,
+    ) -> Vec<String> {
         let with_data = self.places.iter().filter_map(|(key, place)| place.project_folder(key));
         let mut folders = BTreeSet::from_iter(with_data);
         if self.node_id.is_some() && !last_folder.is_empty() {
@@ -121,7 +127,8 @@ impl LocalData {
 
         let own = &self.origin.folder;
         folders.retain(|folder| {
-            !are_same_files(Path::new(folder), Path::new(own)) && origin::are_clones(folder, own)
+            let is_other = !are_same_files(Path::new(folder), Path::new(own));
+            is_other && (options.prune == Some(true) || origin::are_clones(folder, own))
         });
         folders.into_iter().collect()
     }
@@ -273,6 +280,24 @@ mod tests {
         fs::write(folder.path().join("compose.yaml"), "").unwrap();
 
         assert!(advice().contains("run `up` in"), "{}", advice());
+    }
+
+    #[test]
+    fn folder_without_git_continues_another_only_if_it_removes_the_orphans() {
+        let folder = tempfile::tempdir().unwrap();
+        let local = LocalData {
+            origin: origin::of_folder(folder.path()),
+            node_id: Some("a".into()),
+            places: BTreeMap::new(),
+            read_paths: Vec::new(),
+            covered_paths: Vec::new(),
+        };
+        let related = |prune| {
+            local.related_folders("/releases/1", &DeployOptions { prune, ..Default::default() })
+        };
+
+        assert!(related(None).is_empty());
+        assert_eq!(related(Some(true)), ["/releases/1"]);
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod anonymous_volumes;
 mod builds;
 mod certificates;
 mod changed_links;
+mod compose_paths;
 mod copied_folder;
 mod data_facts;
 pub(super) mod differences;
@@ -51,7 +52,7 @@ pub(super) use self::{
     image_volumes::ImageVolumes,
     origin::{file_key, is_last_checkout},
     pulled::PulledServices,
-    run_checkout::{check_run_checkout, targets_to_record},
+    run_checkout::{check_run_checkout, writes_to_record},
 };
 use super::{
     objects,
@@ -196,9 +197,9 @@ async fn prepare_project(
         found
             .compose_volumes
             .retain(|place| place.is_path() || !options.renewed.contains(&place.service));
-        found.compose_volumes.retain(|place| !origin::is_filled_folder_here(place));
         origin::resolve_compose_folders(&mut found.compose_volumes);
     }
+    compose_paths::drop_harmless(&mut request, client.is_local().then_some(&client.node_id));
 
     external_volumes::check(client, stack, findings).await?;
     sent::add_secrets(stack, &plan, findings)?;

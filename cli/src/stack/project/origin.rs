@@ -28,12 +28,6 @@ pub(super) fn resolve_compose_folders(volumes: &mut [UsedPlace]) {
     }
 }
 
-/// Whether this machine has files in a folder of Compose, so that sending the folder leaves nothing behind.
-pub(super) fn is_filled_folder_here(place: &UsedPlace) -> bool {
-    let has_entries = |folder: &Path| folder.read_dir().is_ok_and(|mut all| all.next().is_some());
-    place.is_path() && has_entries(Path::new(&place.location))
-}
-
 /// Whether a folder is the one from which a project was `last` deployed.
 pub(crate) fn is_last_checkout(folder: &Path, last: &ProjectOrigin) -> bool {
     let present = of_folder(folder);

@@ -28,7 +28,7 @@ pub(super) fn request(
     let checkout = request.checkout.get_or_insert_default();
     checkout.origin = Some(local.origin.clone());
     checkout.found_paths = local.found_paths();
-    checkout.cloned_folders = local.cloned_folders(&stored.folder);
+    checkout.cloned_folders = local.related_folders(&stored.folder, options);
     for (path, source) in &mut checkout.sources {
         source.identity = super::origin::identity(path.as_ref()).unwrap_or_default();
     }

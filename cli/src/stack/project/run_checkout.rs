@@ -8,7 +8,10 @@ use rollout::plan::run_data::{CheckoutRole, writes_of_other_checkout};
 use swarm_client::{Client, Error};
 
 use super::{data_facts::LocalData, origin, preparation};
-use crate::{accept, pipeline, stack::options::DeployOptions};
+use crate::{
+    accept, pipeline,
+    stack::options::{DeployOptions, RunWrites},
+};
 
 /// Fails if a run could write to data that belongs to another folder of this machine. `stack` has the service of the run,
 /// and the dependencies that it uses.
@@ -31,14 +34,18 @@ pub(in crate::stack) fn check_run_checkout(
     accept::check(&harms, &options.acceptance.harms.codes)
 }
 
-/// Returns the paths in the container whose new places a run from the folder of `stack` records.
-pub(in crate::stack) fn targets_to_record<'o>(
+/// Returns the written folders that a run from the folder of `stack` records.
+pub(in crate::stack) fn writes_to_record(
     stack: &Stack,
     stored: &GetStackResponse,
-    options: &'o DeployOptions,
-) -> &'o [String] {
+    options: &DeployOptions,
+) -> RunWrites {
     let role = stack.project_folder.as_ref().map(|folder| role_of(folder, stored));
-    if role.is_some_and(|role| chooses_places(&role)) { &options.written_by_run } else { &[] }
+    if role.is_some_and(|role| chooses_places(&role)) {
+        RunWrites::clone(&options.written_by_run)
+    } else {
+        RunWrites::default()
+    }
 }
 
 /// Whether later deployments use the new data folders of a run. Those of a clone beside the deployed folder hold test

@@ -131,15 +131,21 @@ pub fn writes_of_other_checkout(
     let mut harms = BTreeMap::new();
     for mount in written {
         let path = Path::new(&mount.source);
-        let Some(source) = RecordedSource::around(path, Path::new(&checkout.folder), places) else {
+        let described = checkout.sources.get(&mount.source);
+        let resolved = described.map_or(path, |described| Path::new(&described.resolved_path));
+
+        // The plan also gives a link into a data folder the place of that folder.
+        let real_folder =
+            checkout.origin.as_ref().map_or(&checkout.folder, |origin| &origin.folder);
+        let named = RecordedSource::around(path, Path::new(&checkout.folder), places);
+        let behind_link = || RecordedSource::around(resolved, Path::new(real_folder), places);
+        let Some(source) = named.or_else(behind_link) else {
             // The project keeps no data for this path.
             continue;
         };
 
         // If the path is the live data itself, or a symbolic link to it, the user expects to write there. Docker Compose
         // would do so too.
-        let described = checkout.sources.get(&mount.source);
-        let resolved = described.map_or(path, |described| Path::new(&described.resolved_path));
         if source.is_at(&checkout.node_id, path) || source.is_at(&checkout.node_id, resolved) {
             continue;
         }
@@ -203,6 +209,15 @@ mod tests {
     fn stops(request: &PrepareRequest, place: MountPlace, role: &CheckoutRole) -> bool {
         let places = BTreeMap::from([("./data".to_owned(), place)]);
         !writes_of_other_checkout(request, &places, role).is_empty()
+    }
+
+    #[test]
+    fn clone_does_not_reach_the_live_data_through_a_link_to_its_own_folder() {
+        let mut request = run_in("/tmp/clone", bind("/tmp/clone/alias"));
+        let link = MountSource { resolved_path: "/tmp/clone/data".into(), ..Default::default() };
+        request.checkout.as_mut().unwrap().sources.insert("/tmp/clone/alias".into(), link);
+
+        assert!(stops(&request, direct_place(), &CheckoutRole::Remote));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! A one-off run gets the mounts and files that `up` would give its service.
 
-use std::{fs, os::unix::fs::symlink};
+use std::{fs, os::unix::fs::symlink, process::Command};
 
 use super::project_machine::Machine;
 use crate::{docker_engine::IMAGE, volume_data::assert_has};
@@ -55,4 +55,60 @@ fn run_gets_the_edits_of_a_sent_folder() {
 
     let table = machine.run("-f shop/c.yml run --rm -T -v ./shop/data:/d:ro tool cat /d/table");
     assert_has(&table, "live-rows");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn run_gets_the_live_data_through_a_link() {
+    let machine = Machine::start();
+    check_out(&machine, "shop", "");
+    symlink("shop", machine.folder.path().join("live")).expect("a link");
+    machine.run("-f shop/c.yml up --detach --send-files");
+    machine.shell("web", "printf live-rows >/data/table");
+
+    let table = machine.run("-f shop/c.yml run --rm -T -v ./live/data:/d:ro tool cat /d/table");
+
+    assert_has(&table, "live-rows");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn service_from_another_machine_gets_the_folder_that_a_run_has_filled() {
+    let machine = Machine::start();
+    check_out(&machine, "shop", "printf seeded >/d/table");
+    check_out(&machine, "laptop", "");
+    fs::remove_dir_all(machine.folder.path().join("laptop/data")).expect("the folder");
+
+    let output = machine.run("-f shop/c.yml run --rm -T -v ./shop/data:/d tool sh /d/script");
+    assert!(!output.contains("Warning"), "{output}");
+    machine.run("-f laptop/c.yml -p shop up --detach --send-files");
+
+    assert_eq!(machine.shell("web", "cat /data/table"), "seeded");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn folder_of_compose_is_replaced_only_if_git_has_all_its_files() {
+    let machine = Machine::start();
+    for folder in ["server", "laptop"] {
+        check_out(&machine, folder, "tracked");
+    }
+    for words in [&["init"][..], &["add", "."]] {
+        let mut git = Command::new("git");
+        git.args(words).current_dir(machine.folder.path().join("server"));
+        assert!(git.output().expect("Git runs").status.success());
+    }
+    let folder = format!("project.working_dir={}/server", machine.folder.path().display());
+    let labels = ["project=shop", "service=web", "config-hash=1", "oneoff=False", &folder]
+        .map(|label| format!("--label com.docker.compose.{label}"))
+        .join(" ");
+    let data = machine.folder.path().join("server/data");
+    machine.engine.docker(&format!("create {labels} -v {}:/data {IMAGE} true", data.display()));
+    let up = || machine.try_run("-f laptop/c.yml up --detach --send-files");
+
+    machine.write("server/data/table", "rows");
+    assert_has(&up().expect_err("it is refused"), "under Docker Compose");
+
+    fs::remove_file(data.join("table")).expect("the file");
+    up().expect("nothing is left behind");
 }

@@ -4,6 +4,7 @@ mod bound_volumes;
 mod engine_networks;
 mod facts;
 mod kept_files;
+mod names;
 mod nodes;
 mod traefik;
 
@@ -82,6 +83,8 @@ struct Cluster {
     down_node: Option<&'static str>,
     /// Whether no service is deployed, as after `down`.
     is_removed: bool,
+    /// The spec with which the service is deployed, in place of one from `stack deploy`.
+    deployed_spec: Option<ServiceSpec>,
 }
 
 /// The result of a plan.
@@ -155,7 +158,8 @@ impl Cluster {
             down.status.get_or_insert_default().set_state(State::Down);
         }
 
-        let service = Service { spec: Some(spec), ..Default::default() };
+        let service =
+            Service { spec: self.deployed_spec.clone().or(Some(spec)), ..Default::default() };
         DeployedProject {
             services: if self.is_removed { Vec::new() } else { vec![service] },
             tasks: vec![task],
@@ -336,19 +340,6 @@ fn system_path_that_leads_into_the_project_causes_no_warning() {
     fs::write(folder.join("compose.yml"), file).unwrap();
 
     assert_eq!(Cluster::default().warnings(&folder, LAPTOP), "");
-}
-
-#[test]
-fn second_name_of_a_sent_folder_causes_a_warning_that_keeps_the_first() {
-    let mut cluster = Cluster::default();
-    cluster.deploy("volumes: [./dir:/a]", LAPTOP);
-
-    let project = checkout("volumes: [./dir:/a, ./alias:/b]");
-    symlink("dir", project.path().join("alias")).unwrap();
-
-    assert!(cluster.warnings(project.path(), LAPTOP).contains("write ./dir in all mounts"));
-    assert_eq!(cluster.warnings(project.path(), LAPTOP), "", "both may have data by now");
-    assert_eq!(Cluster::default().warnings(project.path(), N1), "");
 }
 
 #[test]

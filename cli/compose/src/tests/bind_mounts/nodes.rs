@@ -121,3 +121,34 @@ fn members_stay_together_if_their_file_does_not_fit_into_a_secret() {
 
     assert!(plan.files.is_empty());
 }
+
+#[test]
+fn new_writer_of_an_absolute_path_runs_on_the_node_that_has_its_files() {
+    assert_eq!(without_srv(&["n1"]).deploy("volumes: [/srv:/a]", LAPTOP), "node.id==n2 BIND");
+}
+
+#[test]
+fn replicas_that_write_to_an_absolute_path_run_on_a_node_that_has_its_files() {
+    let mut cluster = Cluster { further_nodes: vec!["n3"], ..without_srv(&["n1"]) };
+
+    assert_eq!(cluster.deploy("volumes: [/srv:/a], scale: 2", LAPTOP), "node.id==n2 BIND");
+}
+
+#[test]
+fn writable_absolute_path_that_no_node_has_is_created_without_a_warning() {
+    assert_eq!(without_srv(&["n1", "n2"]).deploy("volumes: [/srv:/a]", LAPTOP), "node.id==n1 BIND");
+}
+
+#[test]
+fn new_source_without_files_gets_those_that_a_node_has_in_the_recorded_folder() {
+    let deploy = |lacking: &[&str]| {
+        let nodes = Nodes { ids: lacking.iter().map(ToString::to_string).collect() };
+        let mut cluster = Cluster::default();
+        cluster.record.folder = "/shop".into();
+        cluster.missing_paths.nodes.insert("/shop/dir".into(), nodes);
+        cluster.deploy("volumes: [./dir:/a]", LAPTOP)
+    };
+
+    assert_eq!(deploy(&["n1"]), "node.id==n2 BIND warning");
+    assert_eq!(deploy(&["n1", "n2"]), "VOLUME");
+}

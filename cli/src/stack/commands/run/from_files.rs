@@ -74,7 +74,7 @@ pub(super) async fn prepare(
     let moved_mounts =
         take_and_check_mounts(project, &stack, &name, additions, &staging_options).await?;
 
-    staging_options.written_by_run = moved_mounts.remaining_written_targets(&in_files.spec);
+    *staging_options.written_by_run = moved_mounts.writes_of_run(&in_files.spec);
 
     if project.named(&name).is_none() {
         // The service is not deployed yet, so it is among the prerequisites below, whose deployment builds its image.
@@ -152,7 +152,9 @@ async fn take_and_check_mounts(
     let stored = objects::stored_stack(&mut project.client, &project.name).await?;
     let folder = stack.project_folder.clone().unwrap_or_default();
     let service = &stack.service(name).expect("it is selected").spec;
-    let paths = PlannedPaths::take(additions, service, &folder, &stored.places, &project.client)?;
+    let mut paths =
+        PlannedPaths::take(additions, service, &folder, &stored.places, &project.client)?;
+    paths.heed_recorded_folder(&folder, &stored.folder);
 
     let mut as_run = stack.clone();
     paths.add_to(&mut as_run, name);

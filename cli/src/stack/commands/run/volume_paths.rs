@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    env, mem,
+    env, iter, mem,
     path::{Path, PathBuf},
 };
 
@@ -16,6 +16,7 @@ use rollout::plan::run_data::{PROJECT_FOLDER, RecordedSource, path_of_key};
 use swarm_client::{Client, Error};
 
 use super::node_paths::{NodePaths, UserFolder, on_node_of_data};
+use crate::stack::options::RunWrites;
 
 /// The bind mounts of the flags that go into the plan.
 #[derive(Default)]
@@ -25,6 +26,8 @@ pub(super) struct PlannedPaths {
     relative_sources: BTreeMap<String, String>,
     /// The other node on which the run must mount its paths.
     node_id: Option<String>,
+    /// The keys of the writable folders in the project that are mounted from this machine, and have no place.
+    unplaced_keys: Vec<String>,
     pub(super) findings: Vec<Finding>,
 }
 
@@ -68,7 +71,8 @@ impl PlannedPaths {
                 planned.findings.push(on_node_of_data(&mount));
                 planned.mounts.push(mount);
             } else {
-                planned.findings.extend(unrecorded_folder(&mount, service, folder, places));
+                planned.findings.extend(copy_in_project_folder(&mount, folder, places, client));
+                planned.unplaced_keys.extend(unplaced_key(&mount, folder, places));
                 container.mounts.push(mount);
             }
         }
@@ -168,12 +172,34 @@ impl PlannedPaths {
         self.mounts.push(mount);
     }
 
-    /// Returns the targets of the writable bind mounts of a `service` that these mounts do not replace.
-    pub(super) fn remaining_written_targets(&self, service: &ServiceSpec) -> Vec<String> {
+    /// A later deployment looks for the folders of the flags in the `recorded` project folder. If the project has one, the run
+    /// records nothing, and warns if that is not its own `folder`.
+    pub(super) fn heed_recorded_folder(&mut self, folder: &Path, recorded: &str) {
+        if recorded.is_empty() {
+            return;
+        }
+
+        let is_own = Path::new(recorded).canonicalize().ok() == folder.canonicalize().ok();
+        for key in mem::take(&mut self.unplaced_keys) {
+            if !is_own && key != PROJECT_FOLDER {
+                let message = format!(
+                    "what the run writes to {key} stays in this folder, and `up` from another \
+                     machine would look in {recorded}"
+                );
+                self.findings.push(FindingCode::MountElsewhere.about(&key, message));
+            }
+        }
+    }
+
+    /// Returns the folders of the flags, and the writable bind mounts of a `service` that these mounts do not replace.
+    pub(super) fn writes_of_run(&self, service: &ServiceSpec) -> RunWrites {
         let is_replaced = |own: &Mount| self.mounts.iter().any(|new| new.target == own.target);
         let written = service.bind_mounts().filter(|own| !own.readonly && !is_replaced(own));
 
-        written.map(|own| own.target.clone()).collect()
+        RunWrites {
+            targets: written.map(|own| own.target.clone()).collect(),
+            flag_keys: self.unplaced_keys.clone(),
+        }
     }
 
     /// Gives the mounts to the service `name`, in place of its own ones at the same targets.
@@ -269,32 +295,49 @@ fn paths_behind_links(path: &Path, folder: &Path) -> Vec<PathBuf> {
     names
 }
 
-/// Warns if a run can write to a folder of the project that gets no place, because only a flag mounts it.
-fn unrecorded_folder(
+/// Warns if a run gets a folder of this checkout, while a service has the whole project folder in another place. Only the user
+/// knows whether that folder has data or is meant for results.
+fn copy_in_project_folder(
     mount: &Mount,
-    service: &ServiceSpec,
     folder: &Path,
     places: &BTreeMap<String, MountPlace>,
+    client: &Client,
 ) -> Option<Finding> {
     let path = Path::new(&mount.source);
-    let inner = path.strip_prefix(folder).ok()?;
+    let place = places.get(PROJECT_FOLDER)?;
+    let project = RecordedSource { key: PROJECT_FOLDER, place, inner: PathBuf::new() };
 
-    // Every path is inside the root folder.
-    let is_inner_folder =
-        folder.parent().is_some() && !inner.as_os_str().is_empty() && !path.is_file();
-    let has_place = RecordedSource::around(path, folder, places).is_some()
-        || service.bind_mounts().any(|own| path.starts_with(&own.source));
-    if mount.readonly || !is_inner_folder || has_place {
+    let is_inner_folder = path.starts_with(folder) && path != folder && !path.is_file();
+    let has_place = RecordedSource::around(path, folder, places).is_some();
+    if !is_inner_folder || has_place || is_here(&project, folder, client) {
         return None;
     }
 
-    let key = format!("./{}", inner.display());
     let message = format!(
-        "what the run writes to {key} stays on this machine, and `up` from another one would not \
-         mount it"
+        "{} has the files of this folder, and not the live data of {PROJECT_FOLDER}",
+        mount.target
     );
-    let remedy = "if a service needs it, add the mount to the compose files and run `up` here";
-    Some(FindingCode::MountElsewhere.about(&key, message).with_remedy(remedy))
+    Some(FindingCode::MountElsewhere.about(PROJECT_FOLDER, message))
+}
+
+/// Returns the key of a writable path in the project `folder`, unless it has a place. The path may lead there through a link.
+fn unplaced_key(
+    mount: &Mount,
+    folder: &Path,
+    places: &BTreeMap<String, MountPlace>,
+) -> Option<String> {
+    // Every path is inside the root folder.
+    if mount.readonly || folder.parent().is_none() {
+        return None;
+    }
+
+    let written = PathBuf::from(&mount.source);
+    let behind_links = paths_behind_links(&written, folder);
+    let path = iter::once(written).chain(behind_links).find(|name| name.starts_with(folder))?;
+
+    let inner = path.strip_prefix(folder).ok()?;
+    let has_place = RecordedSource::around(&path, folder, places).is_some();
+    (!has_place).then(|| format!("./{}", inner.display()))
 }
 
 /// Returns the path that a key such as `../shared`, `~/data` or `/srv` has on this machine.
@@ -367,17 +410,15 @@ mod tests {
     }
 
     #[test]
-    fn run_is_told_of_a_written_folder_that_gets_no_place() {
+    fn only_a_written_folder_of_the_project_without_a_place_is_recorded() {
         let places = BTreeMap::from([("./db".to_owned(), MountPlace::default())]);
-        let is_warned = |mount: Mount| {
-            unrecorded_folder(&mount, &ServiceSpec::default(), Path::new("/shop"), &places)
-                .is_some()
-        };
+        let key_of = |mount: Mount| unplaced_key(&mount, Path::new("/shop"), &places);
 
-        assert!(is_warned(bind("/shop/data", "/d")));
-        assert!(!is_warned(Mount { readonly: true, ..bind("/shop/data", "/d") }));
-        for source in ["/shop", "/shop/db", "/out"] {
-            assert!(!is_warned(bind(source, "/d")), "{source}");
+        assert_eq!(key_of(bind("/shop/data", "/d")).as_deref(), Some("./data"));
+        assert_eq!(key_of(bind("/shop", "/d")).as_deref(), Some("./"));
+        assert_eq!(key_of(Mount { readonly: true, ..bind("/shop/data", "/d") }), None);
+        for source in ["/shop/db", "/out"] {
+            assert_eq!(key_of(bind(source, "/d")), None, "{source}");
         }
     }
 

@@ -135,22 +135,31 @@ impl Submission {
         set_path_facts(&mut request, prepared);
 
         let keys_of_run = mem::take(&mut request.keys_of_run);
+        let origin = request.facts.as_ref().and_then(|facts| facts.data.as_ref()?.origin.as_ref());
+        let folder_of_run = origin.map(|origin| origin.folder.clone()).unwrap_or_default();
         let mut submission =
             Self::of_specs(view, request, changed_record, author, client, now, random)?;
         if !keys_of_run.is_empty() {
-            submission.reduce_to_new_places(view, &keys_of_run)?;
+            submission.reduce_to_new_places(view, &keys_of_run, folder_of_run)?;
         }
         Ok(Self { found_copies, ..submission })
     }
 
     /// Makes this a submission that only adds the planned places of some `keys` to the record. The deployed services stay as
     /// they are, so all that is recorded for them must stay too.
-    fn reduce_to_new_places(&mut self, view: &View, keys: &[String]) -> Result<(), Error> {
+    ///
+    /// A key without a planned place is a folder that only `--volume` mounts. A later deployment finds it in the `folder_of_run`.
+    fn reduce_to_new_places(
+        &mut self,
+        view: &View,
+        keys: &[String],
+        folder_of_run: String,
+    ) -> Result<(), Error> {
         self.stores_only_places = true;
         self.uploads.clear();
-        let Some(planned) = self.places.take() else { return Ok(()) };
 
         let mut record = stored_places(view, &self.name);
+        let planned = self.places.take().unwrap_or_else(|| record.clone());
         let known_ids = BTreeSet::from_iter(record.places.values().map(|place| place.id.clone()));
         let own_places = keys.iter().filter_map(|key| planned.places.get(key));
         let outer_keys = own_places.map(|place| &place.part_of);
@@ -164,7 +173,8 @@ impl Submission {
             }
         }
         if record.folder.is_empty() {
-            record.folder.clone_from(&planned.folder);
+            let has_folder_of_flag = keys.iter().any(|key| !planned.places.contains_key(key));
+            record.folder = if has_folder_of_flag { folder_of_run } else { planned.folder };
         }
 
         rights::check_places(view, &self.author(), &self.name, &record)?;
