@@ -24,6 +24,19 @@ pub const INNER_FOLDERS_SINCE: u32 = 26;
 const PLACEHOLDER_NAMES: [&str; 7] =
     [".git", ".gitkeep", ".gitignore", ".keep", ".empty", ".placeholder", ".DS_Store"];
 
+/// The words by which a client recognises the remark of [`describe_contested`], also from a node of release 0.6.
+const CONTESTED: &str = "keeps its files, because tasks have written to";
+
+/// Returns the remark of a task whose volume has not got the sent files, because tasks have written to some of these `paths`.
+pub fn describe_contested(volume: &str, paths: &str) -> String {
+    format!("volume {volume} {CONTESTED} {paths}")
+}
+
+/// Returns the remark of [`describe_contested`] in the status of a task.
+pub fn find_contested(status: &str) -> Option<&str> {
+    status.split("; ").find(|remark| remark.contains(CONTESTED))
+}
+
 /// Returns the name of the volume that stands for a key.
 pub fn volume_of(project: &str, key: &str) -> String {
     volume_name(project, key.trim_start_matches("./"))

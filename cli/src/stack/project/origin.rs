@@ -15,6 +15,7 @@ pub(super) fn of_folder(folder: &Path) -> ProjectOrigin {
         folder: folder.display().to_string(),
         folder_identity: identity(&folder).unwrap_or_default(),
         remote_hash: remote(&folder).map(hash).unwrap_or_default().into(),
+        is_outside_ci: !pipeline::is_ci(),
     }
 }
 
