@@ -14,6 +14,7 @@ pub mod group_outage;
 pub mod kept_container;
 pub mod lasting;
 pub mod lasting_address;
+pub mod linked_sources;
 pub mod lost;
 pub mod node_remedies;
 pub mod permit;

@@ -232,6 +232,7 @@ pub(super) fn task() -> impl Strategy<Value = wire::Task> {
             compose_service: about.3.map(Box::new),
             kept_volumes: None,
             provenance: None,
+            linked_sources: Default::default(),
             copy_checks: Vec::new(),
         })
 }

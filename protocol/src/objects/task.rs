@@ -316,6 +316,7 @@ impl From<&Task> for wire::Task {
             compose_service: task.service_facts.as_deref().cloned().map(Box::new),
             kept_volumes: None,
             provenance: None,
+            linked_sources: Default::default(),
             update_iteration: task.update_iteration,
             first_attempt: task.first_attempt,
             created_index: task.created_index,

@@ -53,7 +53,8 @@ fn record_volume(
 ) {
     // If the path was reached through a symbolic link, remember that. Should the data move back to this path, a later
     // deployment must still notice when the link points elsewhere.
-    let former_link = record.places.get(&moved.key).map(|place| place.link_folder_identity.clone());
+    let MountPlace { link_folder_identity, link_path, .. } =
+        record.places.get(&moved.key).cloned().unwrap_or_default();
 
     // Turn the recorded sources at and inside the path into parts of the volume.
     let part = |id| MountPlace { id, part_of: moved.key.clone(), ..Default::default() };
@@ -82,7 +83,8 @@ fn record_volume(
         let volume = MountPlace {
             id,
             is_file: moved.is_file,
-            link_folder_identity: former_link.unwrap_or_default(),
+            link_folder_identity,
+            link_path,
             ..Default::default()
         };
         record.places.insert(moved.key.clone(), volume);

@@ -47,6 +47,7 @@ pub fn record_restored_path(
         restoration: restoration(volume, found),
         // The next deployment must still notice if the link to this path points elsewhere.
         link_folder_identity: earlier.link_folder_identity,
+        link_path: earlier.link_path,
         ..Default::default()
     };
     record.places.insert(found.key.clone(), restored);

@@ -27,6 +27,7 @@ pub fn record_return(record: &mut ProjectRecord, returned: &ProjectPath, users: 
                 node_id: returned.node_id.clone(),
                 path: path_of_part(&returned.path, inner),
                 link_folder_identity: place.link_folder_identity.clone(),
+                link_path: place.link_path.clone(),
                 ..Default::default()
             };
         }

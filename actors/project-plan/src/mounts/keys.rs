@@ -62,6 +62,7 @@ impl<'f> MountKeys<'f> {
             // These describe the project folder of the earlier key.
             place.folder_identity.clear();
             place.link_folder_identity.clear();
+            place.link_path.clear();
             record.places.entry(key).or_insert(place);
         }
     }

@@ -1,7 +1,7 @@
 //! Lets data follow a symbolic link that the compose files name, as when `./data` or `../live` is pointed at a restored folder.
 //!
-//! A place has its path without links, because a link such as `current` may later lead to another release. So only a link that
-//! has changed for the very same project folder chooses other data.
+//! A place has its path without links, because a link such as `current` may later lead to another release. So only a change
+//! of the very link that was deployed chooses other data. The node holds the tasks on the earlier target until `up` has run.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -11,7 +11,7 @@ use protocol::{
     swarm::{MountPlace, MountSource, ProjectCheckout, ProjectRecord, mount_source::Kind},
     wire::ServiceSpec,
 };
-use rollout::plan::run_data::path_of_key;
+use rollout::plan::{data::normalized, run_data::path_of_key};
 
 use super::{moves::local_places, sources::key_in_folder};
 use crate::moved_paths::follow_moves;
@@ -22,11 +22,21 @@ struct LocalSource<'c> {
     path: &'c Path,
     found: &'c MountSource,
     is_behind_link: bool,
+    /// `path` without a link to the project folder.
+    link_path: String,
 }
 
 impl LocalSource<'_> {
     fn leads_to(&self, place: &MountPlace) -> bool {
         Path::new(&self.found.resolved_path) == Path::new(&place.path)
+    }
+
+    /// Whether this source of the project folder with `identity` is the link that has led to a place. The folders of all
+    /// releases share a link outside them, such as `../live`.
+    fn is_link_of(&self, key: &str, place: &MountPlace, identity: &str) -> bool {
+        let is_outer_link = self.is_behind_link && !key.starts_with("./");
+
+        place.is_linked_from(identity) || (is_outer_link && self.link_path == place.link_path)
     }
 }
 
@@ -46,7 +56,14 @@ fn sources_by_key(checkout: &ProjectCheckout) -> BTreeMap<String, LocalSource<'_
         let resolved = Path::new(&found.resolved_path);
         let in_real_folder = path_of_key(&key, Path::new(real_folder));
         let is_behind_link = resolved != path && in_real_folder.as_deref() != Some(resolved);
-        sources.insert(key, LocalSource { path, found, is_behind_link });
+
+        // `../live` starts in the parent of the project folder, and so does not pass through such a link.
+        let start = Path::new(&checkout.folder).ancestors().nth(key.matches("../").count());
+        let starts_in_link = start.is_some_and(|start| !Path::new(real_folder).starts_with(start));
+        let link_path =
+            normalized(in_real_folder.as_deref().filter(|_| starts_in_link).unwrap_or(path));
+
+        sources.insert(key, LocalSource { path, found, is_behind_link, link_path });
     }
     sources
 }
@@ -68,7 +85,7 @@ impl ChangedLink {
     ) -> Option<Self> {
         let identity = &checkout.origin.as_ref()?.folder_identity;
 
-        let has_changed = place.is_linked_from(identity)
+        let has_changed = source.is_link_of(key, place, identity)
             && !source.leads_to(place)
             && !injected_bug!(ChangedLinkIgnored);
         has_changed.then(|| Self {
@@ -154,14 +171,18 @@ pub(super) fn record_links(record: &mut ProjectRecord, checkout: &ProjectCheckou
     let sources = sources_by_key(checkout);
 
     for (key, place) in local_places(record, checkout) {
-        let Some(source) = sources.get(key).filter(|source| source.leads_to(place)) else {
-            continue;
-        };
+        let Some(source) = sources.get(key) else { continue };
 
-        if source.is_behind_link {
+        // A new clone has taken the path of the link. No deployment follows it, so no task may wait for one.
+        let is_link_replaced = source.link_path == place.link_path
+            && !source.is_link_of(key, place, &origin.folder_identity);
+
+        if source.leads_to(place) && source.is_behind_link {
             place.link_folder_identity.clone_from(&origin.folder_identity);
-        } else {
+            place.link_path.clone_from(&source.link_path);
+        } else if source.leads_to(place) || is_link_replaced {
             place.link_folder_identity.clear();
+            place.link_path.clear();
         }
     }
 }
@@ -227,10 +248,41 @@ mod tests {
         assert_eq!(paths_after(&checkout("second", "/mnt/scratch", false))[0], "/mnt/live");
     }
 
-    /// Returns the path of a key for `/srv/live`, which leads to `first` and then to `/mnt/restored`.
-    fn path_of_outer_key(key: &str, first: &str) -> String {
-        let leading_to = |target: &str| {
-            let mut checkout = checkout("first", target, false);
+    /// Returns the link that the place of `./data` has after these deployments.
+    fn recorded_link(checkouts: &[ProjectCheckout]) -> String {
+        let place =
+            MountPlace { node_id: "n1".into(), path: "/mnt/live".into(), ..Default::default() };
+        let mut record =
+            ProjectRecord { places: [("./data".into(), place)].into(), ..Default::default() };
+
+        for checkout in checkouts {
+            record_links(&mut record, checkout);
+        }
+        record.places["./data"].link_path.clone()
+    }
+
+    #[test]
+    fn recorded_link_does_not_pass_through_a_link_to_the_project_folder() {
+        let mut release = checkout("first", "/mnt/live", false);
+        let (_, source) = release.sources.pop_first().unwrap();
+        release.folder = "/srv/current".into();
+        release.sources.insert("/srv/current/data".into(), source);
+
+        assert_eq!(recorded_link(&[release]), "/srv/shop/data");
+    }
+
+    #[test]
+    fn link_is_forgotten_once_another_checkout_has_its_path() {
+        let first = checkout("first", "/mnt/live", false);
+
+        assert_eq!(recorded_link(&[first, checkout("second", "/mnt/scratch", false)]), "");
+    }
+
+    /// Returns the path of a key for `/srv/live`, which leads to `first` and then to `/mnt/restored`. The second deployment
+    /// is from the project folder with `identity`.
+    fn path_of_outer_key(key: &str, first: &str, identity: &str) -> String {
+        let leading_to = |identity: &str, target: &str| {
+            let mut checkout = checkout(identity, target, false);
             let (_, mut source) = checkout.sources.pop_first().unwrap();
             source.written_path = Some(key.into());
             checkout.sources.insert("/srv/live".into(), source);
@@ -239,9 +291,9 @@ mod tests {
         let place = MountPlace { node_id: "n1".into(), path: first.into(), ..Default::default() };
         let mut record =
             ProjectRecord { places: [(key.into(), place)].into(), ..Default::default() };
-        record_links(&mut record, &leading_to(first));
+        record_links(&mut record, &leading_to("first", first));
 
-        follow_links(&mut record, &leading_to("/mnt/restored"));
+        follow_links(&mut record, &leading_to(identity, "/mnt/restored"));
 
         record.places[key].path.clone()
     }
@@ -249,12 +301,17 @@ mod tests {
     #[test]
     fn data_follows_a_link_outside_the_project_folder() {
         for key in ["../live", "~/live"] {
-            assert_eq!(path_of_outer_key(key, "/mnt/live"), "/mnt/restored");
+            assert_eq!(path_of_outer_key(key, "/mnt/live", "first"), "/mnt/restored");
         }
     }
 
     #[test]
+    fn data_follows_a_link_that_two_releases_share() {
+        assert_eq!(path_of_outer_key("../live", "/mnt/live", "second"), "/mnt/restored");
+    }
+
+    #[test]
     fn folder_outside_the_project_folder_does_not_count_as_a_link() {
-        assert_eq!(path_of_outer_key("../live", "/srv/live"), "/srv/live");
+        assert_eq!(path_of_outer_key("../live", "/srv/live", "first"), "/srv/live");
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use actix::Handler;
 use actors_placement::{lasting, scheduler::is_engine};
-use actors_state::store::{Changes, StoreEvent, View};
+use actors_state::store::{Changes, StoreEvent, View, project_key};
 use protocol::id::NodeId;
 
 use super::{Dispatcher, logic::pending_updates::removed_nodes, period};
@@ -52,7 +52,7 @@ impl Dispatcher {
                 self.request_network_keys();
             }
         }
-        touched.extend(self.mark_changed_permits(changes, view));
+        touched.extend(self.mark_changed_additions(changes, view));
         if !changes.clusters.is_empty() {
             self.set_heartbeat_period(view);
             // Session messages carry the root certificate.
@@ -64,8 +64,8 @@ impl Dispatcher {
         touched
     }
 
-    /// Marks the connections whose restart permits may have changed although their tasks have not. Returns their nodes.
-    fn mark_changed_permits(&mut self, changes: &Changes, view: &View) -> BTreeSet<NodeId> {
+    /// Marks the connections whose assignments may have changed although their tasks have not. Returns their nodes.
+    fn mark_changed_additions(&mut self, changes: &Changes, view: &View) -> BTreeSet<NodeId> {
         let mut nodes = BTreeSet::new();
         if lasting::enables_permits(view, changes) {
             nodes.extend(self.connections.keys().cloned());
@@ -76,6 +76,13 @@ impl Dispatcher {
                     view.tasks_of_service(id).filter(|task| lasting::is_project_server(view, task));
                 nodes.extend(servers.map(|task| task.node_id.clone()));
             }
+        }
+
+        // A deployment that keeps a task can record another link to its source.
+        let projects = changes.resources.keys().filter_map(project_key);
+        for record in projects.filter_map(|project| view.project(project)) {
+            let on_nodes = record.places.values().filter(|place| !place.node_id.is_empty());
+            nodes.extend(on_nodes.map(|place| NodeId::from(place.node_id.as_str())));
         }
 
         for node in &nodes {

@@ -10,6 +10,7 @@ mod hooks;
 mod image_mounts;
 mod image_volumes;
 mod journals;
+mod linked_sources;
 mod liveness;
 mod mount_sources;
 mod name_files;
@@ -87,6 +88,7 @@ pub(super) struct TaskContainer {
     preparation: preparation::PreparationState,
     slot_volumes: image_volumes::SlotVolumes,
     project_folders: project_folders::ProjectFolders,
+    linked_sources: linked_sources::LinkedSources,
     early_checks: early_checks::EarlyChecks,
     last_hooks: hooks::LastHooks,
     target_wait: route_target::TargetWait,
@@ -121,6 +123,7 @@ impl TaskContainer {
             preparation: Default::default(),
             slot_volumes: image_volumes::SlotVolumes::new(&task),
             project_folders: project_folders::ProjectFolders::new(&task),
+            linked_sources: linked_sources::LinkedSources::new(&task),
             early_checks: Default::default(),
             last_hooks: Default::default(),
             target_wait: Default::default(),

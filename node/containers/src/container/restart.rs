@@ -36,6 +36,7 @@ impl TaskContainer {
         self.slot_volumes.update(task);
         self.boot_policy.update(task);
         self.project_folders.update(task);
+        self.linked_sources.update(task);
     }
 
     pub(crate) fn exit_cause(&self) -> Option<Cause> {

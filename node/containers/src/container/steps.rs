@@ -34,6 +34,7 @@ enum Step {
     RecordTask,
     CreateVolumes,
     CheckSupersededSources,
+    CheckLinks,
     CheckProjectFolders,
     CreateMountSources,
     ProvideFolders,
@@ -78,6 +79,7 @@ const STEPS: &[(Step, &[Occasion])] = &[
     (Step::RecordTask, &[Creation]),
     (Step::CreateVolumes, &[Creation]),
     (Step::CheckSupersededSources, &[Creation, FirstStart, Takeover, Crash, Interruption]),
+    (Step::CheckLinks, &[Creation, FirstStart, Takeover, Crash, Interruption]),
     // A missing disk or restore explains a missing folder better than the next step does.
     (Step::AwaitMountSources, &[Creation, FirstStart, Takeover, Crash, Interruption]),
     (Step::CheckProjectFolders, &[Creation, FirstStart, Takeover, Crash, Interruption]),
@@ -202,6 +204,7 @@ impl TaskContainer {
             Step::ProvideFolders => self.provide_folders(&state.plan, state.occasion).await?,
             Step::ForbidNewFolders => self.forbid_new_folders(&mut state.plan).await,
             Step::CheckSupersededSources => self.check_superseded_sources().await?,
+            Step::CheckLinks => self.check_links().await?,
             Step::CheckProjectFolders => self.check_project_folders().await?,
             Step::AwaitMountSources => self.await_sources(&state.plan).await?,
             Step::CreateProjectVolumes => self.create_project_volumes().await?,

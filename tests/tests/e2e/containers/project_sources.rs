@@ -3,7 +3,12 @@
 use std::{fs, os::unix::fs::symlink};
 
 use super::project_machine::Machine;
-use crate::volume_data::assert_has;
+use crate::{
+    docker_engine::IMAGE, operators::Context, volume_data::assert_has, volumes::await_output,
+};
+
+/// Part of the status of a task that waits because `./data` has changed.
+const LINK_WAIT: &str = "data, which now leads to";
 
 /// Gives a folder a compose file in which `web` has these mounts.
 fn write_checkout(machine: &Machine, folder: &str, mounts: &str) {
@@ -18,6 +23,25 @@ fn replace_by_copy(machine: &Machine, name: &str) {
 
     fs::copy(folder.join(name), folder.join("copy")).expect("it can be copied");
     machine.rename("copy", name);
+}
+
+/// Deploys services while `./data` leads to the folder `live`.
+fn deployed_through_link(services: &str) -> Machine {
+    let machine = Machine::start();
+    machine.write_services(services);
+    machine.write("live/table", "damaged");
+    machine.write("restored/table", "rows");
+    symlink("live", machine.folder.path().join("data")).expect("a link");
+
+    machine.run("up");
+    machine
+}
+
+fn point_link(machine: &Machine, target: &str) {
+    let link = machine.folder.path().join("data");
+
+    fs::remove_file(&link).expect("it exists");
+    symlink(target, &link).expect("a link");
 }
 
 #[test]
@@ -95,6 +119,78 @@ fn up_follows_a_link_that_is_pointed_at_a_restored_folder() {
     assert_has(&refusal, "./data now leads to");
     machine.run("-f shop/compose.yml up");
     assert_eq!(machine.shell("web", "cat /data/table"), "rows");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn crashed_container_does_not_restart_on_the_earlier_target() {
+    let machine =
+        deployed_through_link("web: {<<: *quick, restart: always, volumes: [./data:/data]}");
+    let container = machine.container("web");
+
+    point_link(&machine, "restored");
+    machine.engine.crash(&container);
+
+    await_output(&machine.manager, "service explain shop_web", LINK_WAIT);
+    machine.run("up");
+    assert_eq!(machine.shell("web", "cat /data/table"), "rows");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn service_does_not_start_on_the_target_that_another_one_has_left() {
+    let machine = deployed_through_link(
+        "db: {<<: *quick, volumes: [./data:/data]}, web: {<<: *quick, volumes: [./data:/data]}",
+    );
+    machine.run("stop");
+    point_link(&machine, "restored");
+    machine.run("up web");
+
+    let failure = machine.try_run("start --wait-timeout 5").expect_err("db has the earlier target");
+
+    assert_has(&failure, LINK_WAIT);
+    machine.run("up");
+    assert_eq!(machine.shell("db", "cat /data/table"), "rows");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn start_from_another_machine_runs_no_job_on_the_earlier_target() {
+    let machine = deployed_through_link(&format!(
+        "job: {{image: '{IMAGE}', command: 'true', restart: 'no', volumes: [./data:/data]}}, \
+         web: {{<<: *quick, depends_on: {{job: {{condition: service_completed_successfully}}}}}}"
+    ));
+    machine.run("stop");
+    point_link(&machine, "restored");
+
+    Context::create(&machine.manager, machine.folder.path(), "admin", "");
+    let started = machine.run_as("admin", "start --wait-timeout 5");
+
+    assert_has(&started.expect_err("the job has the earlier target"), LINK_WAIT);
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn link_is_checked_after_a_deployment_that_has_kept_the_container() {
+    let machine = Machine::start();
+    machine.write_services("web: {<<: *quick, restart: always, volumes: [./data:/data]}");
+    machine.write("live/table", "damaged");
+    machine.write("restored/table", "rows");
+    machine.write("first/.keep", "");
+    machine.rename("compose.yml", "first/compose.yml");
+    machine.write("second/.keep", "");
+    let folder = machine.folder.path();
+    fs::copy(folder.join("first/compose.yml"), folder.join("second/compose.yml")).expect("a copy");
+    for release in ["first", "second"] {
+        symlink("../live", folder.join(release).join("data")).expect("a link");
+        machine.run(&format!("-f {release}/compose.yml up"));
+    }
+
+    fs::remove_file(folder.join("second/data")).expect("it exists");
+    symlink("../restored", folder.join("second/data")).expect("a link");
+    machine.engine.crash(&machine.container("web"));
+
+    await_output(&machine.manager, "service explain shop_web", LINK_WAIT);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use std::{
 use actors_placement::{
     bindings::{copies, hook_volumes, image_volumes},
     lasting,
+    linked_sources::linked_sources,
     permit::permit,
     provenance::provenance,
 };
@@ -195,6 +196,7 @@ struct TaskAdditions {
     compose_settings: Option<Box<ComposeService>>,
     kept_volumes: Option<KeptVolumes>,
     provenance: Option<Box<TaskProvenance>>,
+    linked_sources: BTreeMap<String, String>,
 }
 
 impl TaskAdditions {
@@ -209,6 +211,7 @@ impl TaskAdditions {
         if task.status.state <= TaskState::RUNNING {
             additions.permit = permit(view, task);
             additions.provenance = provenance(view, task).map(Box::new);
+            additions.linked_sources = linked_sources(view, task);
             additions.compose_settings = service.spec.compose_settings();
         }
         if let Some(settings) = &mut additions.compose_settings {
@@ -282,13 +285,14 @@ fn has_same_spec(one: &Task, other: &Task) -> bool {
 
 /// Returns the assignment of a task. The checks of its local volumes are not stored with it, so they outdate no task.
 fn update(view: &View, task: &Task, additions: Option<&TaskAdditions>) -> wire::AssignmentChange {
-    let TaskAdditions { permit, compose_settings, kept_volumes, provenance } =
+    let TaskAdditions { permit, compose_settings, kept_volumes, provenance, linked_sources } =
         additions.cloned().unwrap_or_default();
     let mut assigned = wire::Task {
         copy_checks: copies::checks(view, task),
         restart_permit: permit.map(Box::new),
         kept_volumes: kept_volumes.map(Box::new),
         provenance,
+        linked_sources,
         ..task.into()
     };
     if let Some(settings) = compose_settings {
