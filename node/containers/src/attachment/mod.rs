@@ -170,7 +170,7 @@ impl Attachment {
         let wanted = wanted.map_err(|error| ExecutorError::Failed(error.to_string()))?;
         records.insert(&self.task.id)?;
         self.overlays().set_name_sources(None).await;
-        networks.ensure(engine, &config.node_id, &wanted.created).await.map(drop)
+        networks.ensure(engine, &config.node_id, "", &wanted.created).await.map(drop)
     }
 
     async fn prepare(&self) -> Result<(), ExecutorError> {

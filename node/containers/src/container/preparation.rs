@@ -84,13 +84,15 @@ impl TaskContainer {
     ) -> Result<Option<NetworkGuard>, ExecutorError> {
         let NodeEngine { config, engine, networks, .. } = &*self.node;
 
-        match networks.ensure(engine, &config.node_id, &plan.networks).await {
+        let project = &self.task.facts().project;
+
+        match networks.ensure(engine, &config.node_id, project, &plan.networks).await {
             // The engine may have another network with the name or the subnet of the ingress network.
             Err(ExecutorError::Failed(error))
                 if may_lose_ingress && self.overlays().gives_up_ingress(&error) =>
             {
                 *plan = self.plan(&Routers::new()).await?;
-                networks.ensure(engine, &config.node_id, &plan.networks).await
+                networks.ensure(engine, &config.node_id, project, &plan.networks).await
             }
             ensured => ensured,
         }

@@ -6,6 +6,7 @@
 
 pub(crate) mod gateway;
 pub(crate) mod network_step;
+mod of_compose;
 pub(crate) mod overlay;
 
 use std::{
@@ -92,11 +93,13 @@ impl EngineNetworks {
     }
 
     /// Creates the wanted networks that do not exist, and returns a guard that keeps them from
-    /// being removed. Fails if a network of a user or of another cluster has a wanted name.
+    /// being removed. Fails if a network of a user or of another cluster has a wanted name. `project` is that of the
+    /// container, or empty.
     pub(crate) async fn ensure(
         &self,
         engine: &Engine,
         node_id: &str,
+        project: &str,
         wanted: &[NetworkCreateRequest],
     ) -> Result<Option<NetworkGuard>, ExecutorError> {
         if wanted.is_empty() {
@@ -120,7 +123,7 @@ impl EngineNetworks {
             if network.name == GATEWAY {
                 network.ipam = self.make_room_for_gateway(engine, outdated).await?;
             }
-            create_if_missing(engine, node_id, &network).await?;
+            create_if_missing(engine, node_id, project, &network).await?;
         }
 
         // Both locks become shared. For the file, taking a shared lock replaces the exclusive lock.
@@ -230,12 +233,21 @@ impl EngineNetworks {
 async fn create_if_missing(
     engine: &Engine,
     node_id: &str,
+    project: &str,
     wanted: &NetworkCreateRequest,
 ) -> Result<(), ExecutorError> {
     let name = &wanted.name;
     let mut refusal = None;
     for _ in 0..STEPS_MAX {
-        match network_step(wanted, &list(engine).await?, node_id) {
+        let present = list(engine).await?;
+        let of_compose = of_compose::replaceable(engine, project, wanted, &present).await?;
+        let step = if of_compose.is_empty() {
+            network_step(wanted, &present, node_id)
+        } else {
+            NetworkStep::RemoveOne(of_compose)
+        };
+
+        match step {
             NetworkStep::Join => return Ok(()),
             NetworkStep::Create => {
                 // If the last creation was refused and the network is still missing, the refusal is final.
@@ -266,7 +278,7 @@ async fn create_if_missing(
 }
 
 /// Says why a task waits for the removal of an earlier network. The agent stops its own containers, but only an
-/// operator can stop those of another node ID, which remain after a rejoin or a restore.
+/// operator can stop those of Compose, and those of another node ID, which remain after a rejoin or a restore.
 async fn describe_wait(engine: &Engine, node_id: &str, network: &str) -> String {
     let problem = format!("an earlier network named {network} is still in use on the engine");
 
