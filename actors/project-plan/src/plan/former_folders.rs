@@ -1,10 +1,12 @@
-//! Compose knows nothing of moves, and mounts whatever is at a path. `down` is the last command before a user goes back to it.
+//! Compose knows nothing of moves or sent folders, and mounts whatever is at a path. `down` is the last command before a user goes back to it.
+
+use std::collections::BTreeMap;
 
 use protocol::{
     finding::{Finding, FindingCode},
     harm, remedy,
     swarm::{RemoveVerb, remove_verb::Scope},
-    wire::Service,
+    wire::{Service, mount::Type},
 };
 
 use super::context::PlanContext;
@@ -34,7 +36,34 @@ pub(super) fn check(
             context.findings.push(data_on_other_node(folder));
         }
     }
+
+    if verb.is_from_node {
+        let mut sent = keys_of_folder_volumes(removed);
+        sent.retain(|volume, _| {
+            project.former_folders.iter().all(|folder| folder.volume != *volume)
+        });
+        for (volume, key) in sent {
+            let message =
+                format!("{key} lacks what tasks have written: that is in volume {volume}");
+            context.findings.push(warning(key, volume, message));
+        }
+    }
     harm::check(&context.findings, &verb.accepted).map_err(|refusal| refusal.to_string())
+}
+
+/// Returns the sources for which these services write to volumes, by the names of those volumes.
+fn keys_of_folder_volumes<'s>(services: &[&'s Service]) -> BTreeMap<&'s str, &'s str> {
+    let mut keys = BTreeMap::new();
+
+    for spec in services.iter().map(|service| spec_of(service)) {
+        let mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
+        for mount in mounts.filter(|mount| mount.r#type() == Type::Volume && !mount.readonly) {
+            if let Some(placed) = spec.places().and_then(|places| places.of_mount(mount)) {
+                keys.entry(mount.source.as_str()).or_insert(placed.key.as_str());
+            }
+        }
+    }
+    keys
 }
 
 fn mounts_volume(service: &Service, volume: &str) -> bool {
@@ -57,7 +86,6 @@ fn data_beside_path(folder: &FormerFolder) -> Finding {
     FindingCode::MountElsewhere.about(key, message).with_remedy(safe_way).as_harm()
 }
 
-/// This is no harm, because `down` is an everyday command for a moved project, and the safe way still works after it.
 fn data_on_other_node(folder: &FormerFolder) -> Finding {
     let FormerFolder { key, volume, node_name, .. } = folder;
     let state = if folder.is_renamed {
@@ -66,6 +94,11 @@ fn data_on_other_node(folder: &FormerFolder) -> Finding {
         "is outdated"
     };
     let message = format!("{key} on {node_name} {state}: its data has moved into volume {volume}");
+    warning(key, volume, message)
+}
+
+/// This is no harm, because `down` is an everyday command for such a project, and the safe way still works after it.
+fn warning(key: &str, volume: &str, message: String) -> Finding {
     let safe_way = format!(
         "`swarmctl up` finds that volume again; before you start Compose, run {}, and copy the data \
          from that archive to {key}",

@@ -2,10 +2,10 @@
 
 use protocol::{
     swarm::{
-        JobRuns, RemoveVerb, StopManner, command_request::Verb, command_step::RemovedKind,
-        remove_verb::Scope,
+        JobRuns, PlacedMount, RemoveVerb, ServicePlaces, StopManner, command_request::Verb,
+        command_step::RemovedKind, remove_verb::Scope,
     },
-    wire::{Mount, Service},
+    wire::{Mount, Service, mount::Type},
 };
 
 use super::{messages, outline, request, service, shop, spec_mut};
@@ -126,4 +126,22 @@ fn down_warns_that_the_path_of_a_renamed_original_is_empty() {
     let findings = plan(&down, &project).unwrap().findings;
 
     assert!(format!("{findings:?}").contains("Compose would start empty"), "{findings:?}");
+}
+
+#[test]
+fn down_on_a_node_warns_of_a_sent_folder() {
+    let mut project = shop();
+    let spec = spec_mut(&mut project, "db");
+    let mount =
+        Mount { r#type: Type::Volume.into(), source: "shop_pg".into(), ..Default::default() };
+    spec.container_mut().unwrap().mounts.push(mount);
+    let mounts = vec![PlacedMount { key: "./pg".into(), ..Default::default() }];
+    spec.set_places(ServicePlaces { mounts, ..Default::default() });
+
+    for (is_from_node, count) in [(true, 1), (false, 0)] {
+        let down = RemoveVerb { is_from_node, ..removal(Scope::WholeProject) };
+        let findings = plan(&request(Verb::Remove(down), &[]), &project).unwrap().findings;
+
+        assert_eq!(findings.iter().filter(|finding| finding.subject == "./pg").count(), count);
+    }
 }

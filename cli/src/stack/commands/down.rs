@@ -188,6 +188,7 @@ pub(super) async fn run(
         // The files may lack a service only because another branch is checked out.
         keeps_data_of_orphans: !with_orphans && flags.services.keys.is_empty(),
         accepted: flags.accept,
+        is_from_node: project.client.is_local(),
         ..Default::default()
     };
     let mut request = request::for_services(&project, &files, &removed, Verb::Remove(verb.clone()));
