@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
+    image_volume::VolumeOwner,
     injected_bug,
     local_volume::is_on_node,
     swarm::{FoundData, FoundVolume, LocalVolume, PrepareRequest, ProjectData, UsedPlace},
@@ -19,8 +20,8 @@ pub struct StoredProject {
     pub data: ProjectData,
     /// The names of its deployed services.
     pub deployed: BTreeSet<String>,
-    /// The names of the services of the files that are not deployed, by their keys under `services`.
-    pub undeployed: BTreeMap<String, String>,
+    /// By their keys under `services`.
+    pub idle: BTreeMap<String, IdleService>,
     /// Those of the listed volumes that are bound, or were released.
     pub known_volumes: BTreeSet<String>,
     /// When the cluster was founded, unless its managers were ever restored or repaired. What such a store has forgotten
@@ -28,9 +29,19 @@ pub struct StoredProject {
     pub intact_since_unix_nanos: Option<i64>,
 }
 
+/// A service of the files that is not deployed, is stopped, or has never started. Docker Compose may have run it meanwhile.
+#[derive(Debug, Default)]
+pub struct IdleService {
+    pub name: String,
+    /// The generation of its last task that has started, if the store has one.
+    pub last_generation: Option<i64>,
+    /// Whether any of its anonymous volumes is bound.
+    pub has_bound_volume: bool,
+}
+
 impl StoredProject {
-    /// Whether the nodes may have data for a deployment that the record lacks. That is never so for an unchanged project,
-    /// except after a restore.
+    /// Whether the nodes may have data for a deployment that the record lacks. That is never so while all its services
+    /// run, except after a restore.
     pub fn may_lack_data_of(&self, request: &PrepareRequest) -> bool {
         if request.is_for_restart || self.data.is_disposable() || injected_bug!(NodesNotAsked) {
             return false;
@@ -39,17 +50,11 @@ impl StoredProject {
         let mut specs = request.services.iter().filter_map(|service| service.spec.as_ref());
         self.data.complete_until_unix_nanos.is_some()
             || self.data.lost_places().next().is_some()
-            || specs
-                .any(|spec| !self.knows_service(spec.name()) || self.has_left_copies(spec.name()))
+            || specs.any(|spec| self.is_idle(spec.name()))
     }
 
-    /// Whether a removed service has anonymous volumes. Docker Compose may have run it on others since. For a global service,
-    /// only the nodes know where they are, and they may have to be renewed.
-    fn has_left_copies(&self, service: &str) -> bool {
-        let anonymous = self.data.uses.iter().filter(|one| one.is_anonymous(&self.name));
-        let mut uses = anonymous.chain(&self.data.per_node_uses);
-
-        !self.deployed.contains(service) && uses.any(|one| one.service == service)
+    fn is_idle(&self, service: &str) -> bool {
+        !self.deployed.contains(service) || self.idle.values().any(|idle| idle.name == service)
     }
 
     /// Returns the folders and volumes of this project that exist on the nodes and that the managers do not know, as after a
@@ -92,10 +97,26 @@ impl StoredProject {
 
         places.truncate(FOUND_MAX);
         let compose_volumes = self.compose_volumes(listed, &notes, &node_name);
-        FoundData { places, volumes, compose_volumes, ..Default::default() }
+        let unused_services = self.unused_services(listed, &notes);
+        FoundData { places, volumes, compose_volumes, unused_services, ..Default::default() }
     }
 
-    /// Returns the anonymous volumes and folders that Docker Compose has for the services that are not deployed. A container
+    /// Returns the deployed services of whose anonymous volumes neither the store nor a node has a trace.
+    fn unused_services(&self, listed: &[LocalVolume], notes: &[UsedPlace]) -> Vec<String> {
+        let has_trace = |service: &&IdleService| {
+            let mut owners = listed.iter().filter_map(|copy| VolumeOwner::of_volume(&copy.name));
+
+            service.last_generation.is_some()
+                || service.has_bound_volume
+                || notes.iter().any(|note| note.service == service.name)
+                || owners.any(|owner| owner.service == service.name)
+        };
+
+        let deployed = self.idle.values().filter(|service| self.deployed.contains(&service.name));
+        deployed.filter(|service| !has_trace(service)).map(|service| service.name.clone()).collect()
+    }
+
+    /// Returns the volumes and folders that Docker Compose has for the idle services. A container
     /// does not count once a later task has run its service, because the deployment of that task has taken or left its volumes.
     fn compose_volumes(
         &self,
@@ -107,14 +128,15 @@ impl StoredProject {
 
         for answer in listed {
             for place in answer.used_places.iter().filter(|place| place.is_of_compose) {
-                let Some(service) = self.undeployed.get(&place.service) else { continue };
-                let is_later = |note: &UsedPlace| {
-                    note.service == *service && note.generation > place.generation
-                };
+                let Some(service) = self.idle.get(&place.service) else { continue };
+                let own_notes = notes.iter().filter(|note| note.service == service.name);
+                let mut generations =
+                    own_notes.map(|note| note.generation).chain(service.last_generation);
+                let has_later_task = generations.any(|generation| generation > place.generation);
 
-                if volumes.len() < FOUND_MAX && !notes.iter().any(is_later) {
+                if volumes.len() < FOUND_MAX && !has_later_task {
                     volumes.push(UsedPlace {
-                        service: service.clone(),
+                        service: service.name.clone(),
                         node_id: answer.node_id.clone(),
                         node_name: node_name(&answer.node_id),
                         ..place.clone()
@@ -324,6 +346,27 @@ mod tests {
 
         assert!(shop().may_lack_data_of(&request));
         assert!(!deployed.may_lack_data_of(&request));
+        assert!(shop_with_idle_database(None).may_lack_data_of(&request));
+    }
+
+    fn shop_with_idle_database(last_generation: Option<i64>) -> StoredProject {
+        let database =
+            IdleService { name: "shop_db".into(), last_generation, has_bound_volume: false };
+        let idle = [("db".to_owned(), database)].into();
+        StoredProject { idle, deployed: ["shop_db".to_owned()].into(), ..shop() }
+    }
+
+    #[test]
+    fn deployed_service_is_unused_until_a_task_has_left_a_trace() {
+        let is_unused = |last_generation, listed: &[LocalVolume]| {
+            let found =
+                shop_with_idle_database(last_generation).unrecorded_data(listed, str::to_owned);
+            found.unused_services == ["shop_db"]
+        };
+
+        assert!(is_unused(None, &[]));
+        assert!(!is_unused(Some(1), &[]));
+        assert!(!is_unused(None, &[note(Kind::Volume, VOLUME, 1)]));
     }
 
     #[test]
@@ -334,10 +377,9 @@ mod tests {
             ..place(Kind::Volume, &"a".repeat(64), 5)
         };
         let container = LocalVolume { used_places: vec![of_compose], ..Default::default() };
-        let undeployed = [("db".to_owned(), "shop_db".to_owned())].into();
-        let stored = StoredProject { undeployed, ..shop() };
 
-        for (generation, count) in [(1, 1), (9, 0)] {
+        for (generation, last_generation, count) in [(1, None, 1), (9, None, 0), (1, Some(9), 0)] {
+            let stored = shop_with_idle_database(last_generation);
             let listed = [container.clone(), note(Kind::Volume, VOLUME, generation)];
             let found = stored.unrecorded_data(&listed, str::to_owned);
 

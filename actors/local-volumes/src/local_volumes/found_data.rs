@@ -2,13 +2,16 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use actors_placement::bindings::{lost_switches::is_report_due, of_volume, record};
+use actors_placement::{
+    bindings::{lost_switches::is_report_due, of_volume, record},
+    kept_container::has_container,
+};
 use actors_state::store::View;
-use project_plan::found_data::StoredProject;
+use project_plan::found_data::{IdleService, StoredProject};
 use protocol::{
     finding::{Finding, FindingCode},
-    objects::{Node, unix_nanos},
-    swarm::{FoundData, PrepareRequest},
+    objects::{Node, Service, Task, TaskState, unix_nanos},
+    swarm::{FoundData, PrepareRequest, ProjectData},
     wire::node_status::State,
 };
 use tokio::time::{Instant, sleep};
@@ -105,31 +108,62 @@ fn stored_project(view: &View, request: &PrepareRequest) -> StoredProject {
     let founded_at = view.clusters().find_map(|cluster| cluster.meta.created_at);
     let intact_since = founded_at.filter(|_| !view.is_after_restore());
 
+    let data = view.project_data(&request.project).unwrap_or_default();
+
     StoredProject {
         intact_since_unix_nanos: intact_since.as_ref().map(unix_nanos),
         name: request.project.clone(),
-        data: view.project_data(&request.project).unwrap_or_default(),
         deployed: deployed.map(str::to_owned).collect(),
-        undeployed: undeployed_services(view, request),
+        idle: idle_services(view, request, &data),
+        data,
         ..Default::default()
     }
 }
 
-/// Returns the names of the services of the files that are not deployed, by their keys.
-fn undeployed_services(view: &View, request: &PrepareRequest) -> BTreeMap<String, String> {
+/// Returns the services of the files that do not run in the cluster, by their keys.
+fn idle_services(
+    view: &View,
+    request: &PrepareRequest,
+    data: &ProjectData,
+) -> BTreeMap<String, IdleService> {
     let services = request.services.iter().chain(&request.unselected_services);
-    let mut names = BTreeMap::new();
+    let mut idle = BTreeMap::new();
 
     for spec in services.filter_map(|service| service.spec.as_ref()) {
-        if let Some(container) = spec.container()
-            && let Some(key) = container.compose_service_key()
-            && spec.hook_owner().is_none()
-            && view.service_named(spec.name()).is_none()
-        {
-            names.insert(key.to_owned(), spec.name().to_owned());
+        let key = spec.container().and_then(|container| container.compose_service_key());
+        let Some(key) = key.filter(|_| spec.hook_owner().is_none()) else { continue };
+
+        let deployed = view.service_named(spec.name());
+        if deployed.is_some_and(|service| is_in_operation(view, service)) {
+            continue;
         }
+
+        let own_uses = data.uses.iter().filter(|one| one.service == spec.name());
+        let mut anonymous = own_uses.filter(|one| one.is_anonymous(&request.project));
+        let service = IdleService {
+            name: spec.name().to_owned(),
+            last_generation: deployed.and_then(|service| last_generation(view, service)),
+            has_bound_volume: anonymous.any(|one| is_known(view, &one.location)),
+        };
+        idle.insert(key.to_owned(), service);
     }
-    names
+    idle
+}
+
+/// Whether a service has started and is not stopped. A service that is merely deployed, as by `create`, `run` or a failed
+/// `up`, keeps nobody from using Docker Compose.
+pub fn is_in_operation(view: &View, service: &Service) -> bool {
+    !service.spec.is_stopped() && view.tasks_of_service(&service.id).any(|task| has_started(task))
+}
+
+/// Returns when the last task of a service that has started was created.
+fn last_generation(view: &View, service: &Service) -> Option<i64> {
+    let started = view.tasks_of_service(&service.id).filter(|task| has_started(task));
+    started.filter_map(|task| task.meta.created_at.as_ref().map(unix_nanos)).max()
+}
+
+fn has_started(task: &Task) -> bool {
+    has_container(task) || matches!(task.status.state, TaskState::RUNNING | TaskState::COMPLETE)
 }
 
 /// Whether the store knows a volume, so that it is unused on purpose if no record of a project names it.

@@ -35,6 +35,7 @@ pub use self::{
     binder::VolumeBinder,
     calls::VolumeCalls,
     folder_surveyor::FolderSurveyor,
+    found_data::is_in_operation,
     logic::backup::paths::lacks_data,
     logic::originals::{former_folders, keep_listed_originals, moved_paths_of_others},
     mover::VolumeMover,

@@ -90,6 +90,21 @@ impl VolumeCalls {
         Ok(try_join_all(asked).await?.concat())
     }
 
+    /// Lists these paths on each ready node that has them, and that answers in time.
+    pub async fn find_paths_on_all_nodes(&self, paths: &[ProjectPath]) -> Vec<LocalVolume> {
+        let view = self.store.view();
+        let calls = self.nodes();
+        let questions = &paths[..paths.len().min(PATHS_MAX)];
+
+        let ready = view.nodes().filter(|node| node.status.state() == State::Ready);
+        let node_ids = Vec::from_iter(ready.map(|node| node.id.to_string()));
+        let asked = node_ids
+            .iter()
+            .map(|id| calls.find_project_paths(&view, id, questions, ANSWER_TIMEOUT));
+
+        join_all(asked).await.into_iter().flatten().flatten().collect()
+    }
+
     /// Returns the places for the volumes that may stand for folders of a project, although its record does not say so. A place is
     /// `None` if its node does not list the volume.
     pub async fn find_unused_folder_volumes(

@@ -85,6 +85,7 @@ pub fn plan_data(
 
     let found = found::FoundUses::of(wanted, facts, &before, running);
     found.record_image_volumes(&mut before);
+    found.forget_unused_volumes(&mut before);
 
     // Compare that with the new mounts, to find the data that no service would use any more.
     let mounts_of = |spec| ServiceMounts::planned(spec, facts, &before, running, cluster);

@@ -6,7 +6,8 @@ use compose::Stack;
 use protocol::{
     cluster_image,
     finding::{Finding, FindingCode},
-    swarm::{GetStackResponse, ImagePaths, ProjectData, ProjectFacts},
+    image_volume::is_generated_name,
+    swarm::{FoundData, GetStackResponse, ImagePaths, ProjectData, ProjectFacts},
     wire::{Service, ServiceSpec},
 };
 use rollout::{
@@ -88,7 +89,22 @@ impl<'p> AnonymousPaths<'p> {
         let is_preview = prepared.facts.data.as_ref().is_some_and(|data| data.is_disposable);
 
         if !is_preview && let Some(found) = answers.and_then(|answers| answers.found.as_ref()) {
+            self.forget_unused_volumes(found);
             take_over(&mut self.record, &self.written, &found.compose_volumes);
+        }
+    }
+
+    /// Lets a service that is deployed, but has never had data, count as new where Compose has an anonymous volume.
+    fn forget_unused_volumes(&mut self, found: &FoundData) {
+        for volume in &found.compose_volumes {
+            let service = &volume.service;
+            if !is_generated_name(&volume.location) || !found.unused_services.contains(service) {
+                continue;
+            }
+
+            self.running.remove(service);
+            self.record.reserved_service_ids.remove(service);
+            self.record.uses.retain(|one| one.service != *service || one.target != volume.target);
         }
     }
 

@@ -3,15 +3,44 @@
 
 use std::path::Path;
 
+use compose::Stack;
 use protocol::{
-    swarm::{MountSource, PrepareRequest, UsedPlace, mount_source::Declaration},
+    image_volume::is_generated_name,
+    swarm::{
+        MountSource, PrepareRequest, ProjectData, UsedPlace, data_use::Kind,
+        mount_source::Declaration,
+    },
     wire::Mount,
     writers::{is_named_like_configuration, is_named_like_state},
 };
 
+use crate::stack::options::DeployOptions;
+
+/// Drops the anonymous volumes in whose place `up -V` asks for empty ones, also for the services that share them.
+pub(super) fn drop_renewed(places: &mut Vec<UsedPlace>, stack: &Stack, options: &DeployOptions) {
+    let mut renewed = places.clone();
+    renewed.retain(|place| {
+        is_generated_name(&place.location) && options.renewed.contains(&place.service)
+    });
+
+    places.retain(|place| {
+        let sources =
+            stack.service(&place.service).map_or(&[][..], |service| &service.volume_sources);
+        let is_from = |owner: &String| {
+            place.service == *owner || sources.iter().any(|source| source.service == *owner)
+        };
+
+        !renewed.iter().any(|volume| volume.location == place.location && is_from(&volume.service))
+    });
+}
+
 /// Takes those paths out of the answers in a request, which has the specs as the files have them. `own_node` is the node that
 /// this machine is, if any.
-pub(super) fn drop_harmless(request: &mut PrepareRequest, own_node: Option<&str>) {
+pub(super) fn drop_harmless(
+    request: &mut PrepareRequest,
+    record: Option<&ProjectData>,
+    own_node: Option<&str>,
+) {
     let Some(checkout) = &request.checkout else { return };
     let Some(found) = request.answers.as_mut().and_then(|answers| answers.found.as_mut()) else {
         return;
@@ -20,7 +49,8 @@ pub(super) fn drop_harmless(request: &mut PrepareRequest, own_node: Option<&str>
     let may_be_missed = |place: &UsedPlace| {
         let specs = request.services.iter().filter_map(|service| service.spec.as_ref());
         let own = specs.filter(|spec| spec.name() == place.service);
-        let mut mounts = own.flat_map(|spec| spec.bind_mounts());
+        let mut mounts =
+            own.filter_map(|spec| spec.container()).flat_map(|container| &container.mounts);
         let Some(mount) = mounts.find(|one| Path::new(&one.target) == Path::new(&place.target))
         else {
             return false;
@@ -30,7 +60,11 @@ pub(super) fn drop_harmless(request: &mut PrepareRequest, own_node: Option<&str>
         let is_of_project =
             source.written_path.is_some() || Path::new(&mount.source).starts_with(&checkout.folder);
         if is_of_project {
-            !is_same_folder(place, source, own_node) && !is_replaced_by_source(mount, source)
+            // A volume that tasks have used does not get what Compose has written since.
+            let keeps_volume =
+                !request.resets_places && record.is_some_and(|record| has_volume_at(record, place));
+            let gets_folder = is_same_folder(place, source, own_node) && !keeps_volume;
+            !gets_folder && !is_replaced_by_source(mount, source)
         } else {
             // The leader sees whether the service runs on the node of this path, but not that it has another name.
             let is_other_name =
@@ -39,6 +73,12 @@ pub(super) fn drop_harmless(request: &mut PrepareRequest, own_node: Option<&str>
         }
     };
     found.compose_volumes.retain(|place| !place.is_path() || may_be_missed(place));
+}
+
+/// Whether the cluster has a volume for the path at which Compose mounts a folder.
+fn has_volume_at(record: &ProjectData, place: &UsedPlace) -> bool {
+    let mut sent = record.uses.iter().filter(|one| one.kind() == Kind::SentFolder);
+    sent.any(|one| one.service == place.service && one.target == place.target)
 }
 
 /// Whether a mount is not meant for data, and the project has files for it.

@@ -193,13 +193,11 @@ async fn prepare_project(
     request.images.clone_from(known_images);
     let plan = Box::pin(preparation::apply(client, stack, &mut request, findings)).await?;
     if let Some(found) = request.answers.as_mut().and_then(|answers| answers.found.as_mut()) {
-        // `up -V` asks for empty volumes in place of those of Compose.
-        found
-            .compose_volumes
-            .retain(|place| place.is_path() || !options.renewed.contains(&place.service));
+        compose_paths::drop_renewed(&mut found.compose_volumes, stack, options);
         origin::resolve_compose_folders(&mut found.compose_volumes);
     }
-    compose_paths::drop_harmless(&mut request, client.is_local().then_some(&client.node_id));
+    let own_node = client.is_local().then_some(client.node_id.as_str());
+    compose_paths::drop_harmless(&mut request, stored.data.as_deref(), own_node);
 
     external_volumes::check(client, stack, findings).await?;
     sent::add_secrets(stack, &plan, findings)?;

@@ -1,11 +1,12 @@
 //! The first plan of a project: asks the nodes about its paths and networks, and plans its mounts.
 
-use std::mem;
+use std::{collections::BTreeSet, mem};
 
 use actors_manager::{
     project_commands::logic::{
         outside_writers,
         preparation::{self, NodeQuestions},
+        sent_sources,
     },
     stacks::logic::{rights::author, submit::stored_places},
 };
@@ -15,7 +16,8 @@ use protocol::random::os_random;
 use protocol::{
     finding::{Finding, FindingCode},
     swarm::{
-        NodeAnswers, Preparation, PrepareRequest, missing_paths::Nodes, node_answers::Content,
+        NodeAnswers, Preparation, PrepareRequest, UsedPlace, missing_paths::Nodes,
+        node_answers::Content,
     },
 };
 use tonic::Status;
@@ -46,16 +48,26 @@ pub(super) async fn answer(
 
     let view = volumes.control.read().await?;
     let accepted = request.accepted.clone();
+    let project = request.project.clone();
     let planning_view = view.clone();
     let planned = run_blocking(move || {
         let _turn = turn;
         let project = request.project.clone();
+        let checkout = request.checkout.clone().unwrap_or_default();
         let prepared = preparation::prepare(&planning_view, request, &mut os_random()).preparation;
         let new_folders = outside_writers::new_folders(&planning_view, &project, &prepared);
-        Ok((prepared, new_folders))
+        let sent = sent_sources::of(&planning_view, &project, &checkout, &prepared);
+        Ok((prepared, new_folders, sent))
     });
-    let (mut prepared, new_folders) = planned.await?.into_inner();
+    let (mut prepared, new_folders, sent) = planned.await?.into_inner();
     prepared.findings.extend(warnings);
+
+    // A deployer must not learn which paths the nodes have.
+    if !is_deployer && !sent.is_empty() {
+        let paths = Vec::from_iter(sent.iter().map(|source| source.question(&project)));
+        let listed = volumes.calls().await?.find_paths_on_all_nodes(&paths).await;
+        prepared.findings.extend(sent.iter().filter_map(|source| source.judge(&view, &listed)));
+    }
 
     let mut users = Ok(Vec::new());
     // The deployment of a deployer is refused if it mounts a folder of a node.
@@ -116,11 +128,8 @@ async fn ask_nodes(
     let finding_copies = Box::pin(calls.find_copies(&specs));
     (answers.found, answers.volume_copies) = join(finding_data, finding_copies).await;
 
-    // The name would let a deployer mount a volume that no admin has given to the project.
     if is_deployer && let Some(found) = &mut answers.found {
-        for volume in &mut found.compose_volumes {
-            "(name hidden)".clone_into(&mut volume.location);
-        }
+        hide_unknown_names(&mut found.compose_volumes, request);
     }
 
     for (volume, place) in calls.find_unused_folder_volumes(&request.project).await {
@@ -132,6 +141,20 @@ async fn ask_nodes(
         answers.unused_volumes.insert(volume, content.into());
     }
     Ok(answers)
+}
+
+/// Hides the names that a request does not have, with which a deployer could mount what no admin has given to the project.
+fn hide_unknown_names(places: &mut [UsedPlace], request: &PrepareRequest) {
+    let containers =
+        request.services.iter().filter_map(|service| service.spec.as_ref()?.container());
+    let mounts = containers.flat_map(|container| &container.mounts);
+    let known = BTreeSet::from_iter(mounts.map(|mount| mount.first_volume()));
+
+    for place in places {
+        if place.is_path() || !known.contains(place.location.as_str()) {
+            "(name hidden)".clone_into(&mut place.location);
+        }
+    }
 }
 
 /// A failed search for volumes is an error. A failed one for paths is only a warning, and every node then counts as having them.

@@ -9,7 +9,7 @@ use super::{NodeVolumes, identity};
 
 impl NodeVolumes {
     /// Returns the volumes that are named after a project or that it has used, and then each note about its places,
-    /// and each anonymous volume and filled folder that it has under Docker Compose.
+    /// and each volume and filled folder that it has under Docker Compose.
     pub(super) async fn list_project_data(
         &self,
         project: &str,

@@ -40,6 +40,7 @@ mod project_sources;
 mod project_start_places;
 mod project_starts;
 mod project_stops;
+mod project_takeovers;
 mod project_untouched;
 mod project_viewers;
 mod proxy;

@@ -5,6 +5,7 @@ pub(super) mod parts;
 pub mod preparation;
 pub(super) mod progress;
 pub(super) mod rights;
+pub mod sent_sources;
 mod snapshot;
 pub mod submit;
 pub(super) mod turns;

@@ -14,15 +14,15 @@ use protocol::{
 };
 use rollout::{NAMESPACE_LABEL, second_writer::continuously_written};
 
+use crate::local_volumes::is_in_operation;
+
 /// Returns the folders to which the prepared services of a project begin to write, by the ID of their node.
 pub fn new_folders(
     view: &View,
     project: &str,
     preparation: &Preparation,
 ) -> BTreeMap<String, Vec<ProjectPath>> {
-    let deployed = view.services().map(|service| &*service.spec);
-    let own = deployed.filter(|spec| spec.label(NAMESPACE_LABEL) == Some(project));
-    let mut known = BTreeSet::from_iter(own.flat_map(folders_of));
+    let mut known = BTreeSet::from_iter(specs_in_operation(view, project).flat_map(folders_of));
 
     let mut by_node = BTreeMap::<String, Vec<ProjectPath>>::new();
     for spec in preparation.services.iter().filter_map(|service| service.spec.as_ref()) {
@@ -38,6 +38,16 @@ pub fn new_folders(
         }
     }
     by_node
+}
+
+/// Returns the specs of the services of a project that have started, and are not stopped.
+pub(super) fn specs_in_operation<'v>(
+    view: &'v View,
+    project: &'v str,
+) -> impl Iterator<Item = &'v ServiceSpec> {
+    let own =
+        view.services().filter(move |service| service.spec.label(NAMESPACE_LABEL) == Some(project));
+    own.filter(|service| is_in_operation(view, service)).map(|service| &*service.spec)
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,7 +71,7 @@ fn folders_of(spec: &ServiceSpec) -> Vec<NodeFolder> {
     folders
 }
 
-fn question_for(project: &str, path: String) -> ProjectPath {
+pub(super) fn question_for(project: &str, path: String) -> ProjectPath {
     ProjectPath {
         project: project.to_owned(),
         key: path.clone(),
@@ -91,7 +101,7 @@ pub fn judge(
     Preparation { refusal: Some(refusal), ..Default::default() }
 }
 
-fn describe(view: &View, folder: &LocalVolume) -> Option<Finding> {
+pub(super) fn describe(view: &View, folder: &LocalVolume) -> Option<Finding> {
     let container = folder.outside_containers.first()?;
     let path = &folder.project_path.as_ref()?.path;
 

@@ -1,11 +1,12 @@
-//! Stops a deployment that would start a service without the anonymous volumes or folders that it has under Docker Compose.
-//! The client has mounted the volumes that can be taken over.
+//! Stops a deployment that would start a service without the volumes or folders that it has under Docker Compose.
+//! The client has mounted the anonymous volumes that can be taken over.
 
 use std::path::Path;
 
 use protocol::{
     finding::{Finding, FindingCode},
-    swarm::{DataFacts, FoundData, UsedPlace},
+    image_volume::is_generated_name,
+    swarm::{DataFacts, FoundData, ProjectData, UsedPlace},
     wire::{Mount, ServiceSpec},
 };
 use rollout::plan::data::file_targets;
@@ -14,6 +15,25 @@ use super::{FoundUses, describe};
 use crate::data::DataPlan;
 
 impl FoundUses<'_> {
+    /// Drops the anonymous volumes that no task has used from a `record`, at the paths for which Compose has data.
+    pub(in crate::data) fn forget_unused_volumes(&self, record: &mut ProjectData) {
+        let Some(found) = &self.facts.found else { return };
+        let is_unused =
+            |spec: &ServiceSpec| found.unused_services.iter().any(|name| name == spec.name());
+
+        for spec in self.wanted.iter().filter(|spec| is_unused(spec)) {
+            let project = &spec.facts().project;
+            let own = found.compose_volumes.iter().filter(|volume| volume.service == spec.name());
+
+            for volume in own {
+                record.uses.retain(|one| {
+                    let is_at_path = one.service == volume.service && one.target == volume.target;
+                    !(is_at_path && one.is_anonymous(project))
+                });
+            }
+        }
+    }
+
     /// Names the volumes of Compose that a service does not get, and those that it would take from another folder's project.
     pub(super) fn report_compose_volumes(
         &self,
@@ -28,18 +48,23 @@ impl FoundUses<'_> {
             own.partition(|place| place.is_path());
         self.report_compose_folders(plan, spec, folders);
 
-        let (taken, mut missed): (Vec<_>, Vec<_>) = volumes.into_iter().partition(|volume| {
-            mount_at(spec, &volume.target).is_some_and(|mount| volume.is_source_of(mount))
+        // The engine does not list the `subpath` of a mount, so only the names can be compared.
+        let (mut taken, mut missed): (Vec<_>, Vec<_>) = volumes.into_iter().partition(|volume| {
+            mount_at(spec, &volume.target)
+                .is_some_and(|mount| mount.first_volume() == volume.location)
         });
+
+        // The files themselves ask for a volume with a name, as they do under Compose.
+        taken.retain(|volume| is_generated_name(&volume.location));
         plan.findings.extend(self.data_of_other_origin(service, &taken));
 
-        missed.retain(|volume| gets_other_anonymous_volume(spec, volume, self.facts));
+        missed.retain(|volume| !self.has_only_moved(spec, volume));
         if missed.is_empty() {
             return;
         }
 
         let statement = format!(
-            "it would start without the anonymous volumes that it has under Docker Compose: {}",
+            "it would start without the volumes that it has under Docker Compose: {}",
             describe(&missed)
         );
         let remedy = "to use such a volume, declare it as `external` with its `name:`, and mount \
@@ -48,6 +73,14 @@ impl FoundUses<'_> {
         let finding =
             FindingCode::DataLeftBehind.of_service(service, statement).with_remedy(remedy);
         plan.findings.push(self.stop_unless_left(service, finding));
+    }
+
+    /// Whether a volume stays in use elsewhere, and its path in a service gets no other volume.
+    fn has_only_moved(&self, spec: &ServiceSpec, volume: &UsedPlace) -> bool {
+        let is_replaced = mount_at(spec, &volume.target).is_some()
+            || may_declare(spec, &volume.target, self.facts);
+
+        !is_replaced && self.wanted.iter().any(|user| mounts_volume(user, volume))
     }
 
     /// Names the `folders` of Compose in whose place a service would get other files. The client has dropped
@@ -70,8 +103,9 @@ impl FoundUses<'_> {
             "it would start without the folders that it has under Docker Compose: {}",
             describe(&folders)
         );
-        let remedy = "to keep them, make that node a manager, and run the first `up` there as root \
-                      in the project folder; if none is needed, run `docker compose down` first";
+        let remedy = "to keep them, make that node a manager, and run `up` there as root in the \
+                      project folder, with the same mounts, and with --reset-mounts if they are \
+                      volumes in the cluster; if none is needed, run `docker compose down` first";
 
         let service = spec.name();
         let finding =
@@ -87,16 +121,14 @@ impl FoundUses<'_> {
     }
 }
 
-/// Whether the path of a volume gets an anonymous volume that outlasts a task. An unknown image is taken to declare the path.
-fn gets_other_anonymous_volume(spec: &ServiceSpec, volume: &UsedPlace, facts: &DataFacts) -> bool {
-    if let Some(mount) = mount_at(spec, &volume.target) {
-        return spec.has_as_anonymous(&spec.facts().project, mount);
-    }
+/// Whether the image of a service has a volume at a path. An unknown image is taken to declare the path.
+fn may_declare(spec: &ServiceSpec, path: &str, facts: &DataFacts) -> bool {
+    facts.images.get(spec.name()).is_none_or(|image| image.declares(path))
+}
 
-    let image = facts.images.get(spec.name());
-    let may_be_declared = image.is_none_or(|image| image.declares(&volume.target));
-    let is_kept = spec.task.as_ref().is_some_and(|task| task.instructions().keeps_image_volumes());
-    may_be_declared && is_kept
+fn mounts_volume(spec: &ServiceSpec, volume: &UsedPlace) -> bool {
+    let mut mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
+    mounts.any(|mount| mount.first_volume() == volume.location)
 }
 
 fn mount_at<'s>(spec: &'s ServiceSpec, path: &str) -> Option<&'s Mount> {

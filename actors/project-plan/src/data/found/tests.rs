@@ -271,6 +271,67 @@ fn service_that_mounts_its_volume_of_compose_needs_no_flag() {
 }
 
 #[test]
+fn volume_of_compose_replaces_only_a_volume_that_was_never_used() {
+    let with_volume = |name: &str| {
+        let mut spec = database();
+        spec.container_mut().unwrap().mounts.push(Mount::of_project_volume("shop", name, "/data"));
+        spec
+    };
+    let name = "a".repeat(64);
+    let deployed = Service { spec: Some(with_volume(&"b".repeat(64))), ..Default::default() };
+    let running = Running::from([(SERVICE.to_owned(), deployed)]);
+
+    for (unused_services, is_refused) in [(vec![SERVICE.to_owned()], false), (Vec::new(), true)] {
+        let mut facts = facts_with_volume_of_compose(&name);
+        facts.found.as_mut().unwrap().unused_services = unused_services;
+
+        let plan = plan_data(&[&with_volume(&name)], &[], &facts, &running, &Default::default());
+
+        assert_eq!(plan.findings.iter().any(|finding| finding.is_harm), is_refused);
+    }
+}
+
+/// Whether a service is refused that has the volume `name` at `/data` under Compose, and gets these volumes at these paths.
+fn is_refused_after_edit(name: &str, mounts: &[(&str, &str)], is_declared: bool) -> bool {
+    let mut facts = facts_with_volume_of_compose(name);
+    if !is_declared {
+        facts.images.insert(SERVICE.into(), ImagePaths::default());
+    }
+    let mut spec = database();
+    for (volume, path) in mounts {
+        spec.container_mut().unwrap().mounts.push(Mount::of_project_volume("shop", volume, path));
+    }
+
+    let plan = plan_data(&[&spec], &[], &facts, &Running::new(), &Default::default());
+    plan.findings.iter().any(|finding| finding.is_harm)
+}
+
+#[test]
+fn volume_of_compose_is_not_replaced_by_an_edited_mount() {
+    assert!(is_refused_after_edit(&"a".repeat(64), &[("shop_new", "/data")], true));
+    assert!(is_refused_after_edit("shop_old", &[("shop_new", "/data")], false));
+    assert!(is_refused_after_edit("shop_old", &[], false));
+    assert!(!is_refused_after_edit("shop_old", &[("shop_old", "/data")], true));
+}
+
+#[test]
+fn volume_of_compose_can_move_to_another_path_unless_the_image_fills_the_gap() {
+    assert!(!is_refused_after_edit("shop_old", &[("shop_old", "/other")], false));
+    assert!(is_refused_after_edit("shop_old", &[("shop_old", "/other")], true));
+}
+
+#[test]
+fn volume_of_compose_is_missed_by_a_service_that_keeps_no_volume_of_its_image() {
+    let facts = facts_with_volume_of_compose(&"a".repeat(64));
+    let mut spec = database();
+    *spec.container_mut().unwrap() = ContainerSpec::default();
+
+    let plan = plan_data(&[&spec], &[], &facts, &Running::new(), &Default::default());
+
+    assert!(plan.findings.iter().any(|finding| finding.is_harm));
+}
+
+#[test]
 fn folder_of_compose_is_not_replaced_by_a_sent_one() {
     let folder = FoundVolume { name: "/srv/shop/data".into(), ..Default::default() };
     let compose_volumes = vec![place_in(&folder, Kind::NodePath, &database(), "/data")];
