@@ -57,11 +57,16 @@ pub(crate) fn of_container(container: &Value, project: &str) -> Vec<UsedPlace> {
 
 /// Returns the volumes among some places, and the paths that may have files which exist nowhere else.
 pub(crate) async fn with_data(places: Vec<UsedPlace>) -> Vec<UsedPlace> {
-    let look = async |place: UsedPlace| {
-        let is_kept = !place.is_path() || is_true_or_late(has_data(&place), LOOK_TIMEOUT).await;
-        is_kept.then_some(place)
-    };
-    join_all(places.into_iter().map(look)).await.into_iter().flatten().collect()
+    let verdicts = join_all(places.iter().map(may_have_data)).await;
+    places
+        .into_iter()
+        .zip(verdicts)
+        .filter_map(|(place, is_kept)| is_kept.then_some(place))
+        .collect()
+}
+
+async fn may_have_data(place: &UsedPlace) -> bool {
+    !place.is_path() || is_true_or_late(has_data(place), LOOK_TIMEOUT).await
 }
 
 async fn is_true_or_late(answer: impl Future<Output = bool>, limit: Duration) -> bool {
