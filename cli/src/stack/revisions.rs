@@ -1,12 +1,19 @@
 //! `stack history`, `inspect` and `rollback`.
 
-use protocol::swarm::{
-    GetStackRequest, GetStackResponse, RollbackStackRequest, RolloutOptions, RolloutStep,
-    ServiceDifference, StackRevision, StackService, change_request::Change,
+use protocol::{
+    project_path::find_contested,
+    swarm::{
+        GetStackRequest, GetStackResponse, RollbackStackRequest, RolloutOptions, RolloutStep,
+        ServiceDifference, StackRevision, StackService, change_request::Change,
+        rollout_options::Wait,
+    },
 };
 use rollout::planner::is_change;
 use serde_json::json;
-use swarm_client::{Client, Error};
+use swarm_client::{
+    Client, Error,
+    object::{service, task},
+};
 
 use super::{
     changes::{ChangeAction, ObjectChange},
@@ -195,7 +202,7 @@ fn difference_lines(differences: &[ObjectChange]) -> Page {
 /// `--dry-run`, it only prints the changes.
 ///
 /// `acceptance` has the risks that the user has accepted, such as leaving data behind. Fails if the leader refuses
-/// the rollback, or if the rollout fails.
+/// the rollback, if the rollout fails, or if a sent folder has not got its earlier files.
 pub(super) async fn roll_back(
     client: &mut Client,
     name: &str,
@@ -246,11 +253,41 @@ pub(super) async fn roll_back(
 
         view.report(&format!("Rolling back to revision {revision}"))?;
         outcome = Box::pin(view.follow(client, Some(SubmittedRevision { id, stack }), None)).await;
+
+        if outcome.is_ok() && view.wait == Wait::All {
+            outcome = Box::pin(check_sent_folders(client, name, &planned.steps)).await;
+        }
     }
 
     // The report is printed even after a failed rollout, whose error takes precedence.
     let printed = report.print(manner, outcome.is_ok());
     outcome.and(printed)
+}
+
+/// Fails if a service that the `steps` have changed runs with the files from before the rollback. Only its node knows that,
+/// because it merges the files when the task starts.
+async fn check_sent_folders(
+    client: &mut Client,
+    stack: &str,
+    steps: &[RolloutStep],
+) -> Result<(), Error> {
+    let is_changed = |name: &str| steps.iter().any(|step| is_change(step) && step.name == name);
+    let mut services = objects::services(client, stack).await?;
+    services.retain(|deployed| is_changed(service::name(deployed)));
+
+    for started in
+        objects::tasks(client, &services).await?.iter().filter(|one| task::is_wanted(one))
+    {
+        if let Some(remark) = started.status.as_ref().and_then(|status| find_contested(&status.err))
+        {
+            return Err(Error::Failed(format!(
+                "{} was rolled back, but {remark}: check out the earlier \
+                 version and run `swarmctl up`, which names the choices for those files",
+                task::service_name(started)
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Describes what a step of a rollback does to its service: the change from the `running` spec back to the spec

@@ -4,7 +4,7 @@
 //! files only if its wish is newer than they are, and not when it merely starts with an older image.
 
 use bytes::Bytes;
-use protocol::{injected_bug, swarm::SentFolderRecord};
+use protocol::{injected_bug, project_path::describe_contested, swarm::SentFolderRecord};
 
 /// How long the permission to overwrite counts. A deployment that was given up must not overwrite files days later.
 const OVERWRITE_SECONDS: u64 = 3600;
@@ -102,6 +102,5 @@ pub(super) fn readable(paths: &[Bytes]) -> Vec<String> {
 /// Returns the remark for the status of a task whose volume has these conflicts, if any.
 pub(super) fn describe_conflicts(volume: &str, conflicts: &[Bytes]) -> Option<String> {
     let paths = readable(conflicts).join(", ");
-    (!conflicts.is_empty())
-        .then(|| format!("volume {volume} keeps its files, because tasks have written to {paths}"))
+    (!conflicts.is_empty()).then(|| describe_contested(volume, &paths))
 }

@@ -41,3 +41,20 @@ fn detached_rollback_returns_before_the_service_is_healthy() {
 
     assert_has(&machine.run("history"), "rollback to");
 }
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn rollback_fails_if_a_sent_folder_keeps_its_newer_files() {
+    let machine = Machine::start();
+    machine.write_services("web: {<<: *quick, volumes: [./site:/site]}");
+    for version in ["first", "second"] {
+        machine.write("site/page", version);
+        machine.run("up --send-files");
+    }
+    machine.shell("web", "printf written >/site/page");
+
+    let error = machine.try_run("rollback").expect_err("the page is contested");
+
+    assert_has(&error, "keeps its files, because tasks have written to page");
+    assert_eq!(machine.shell("web", "cat /site/page"), "written");
+}
