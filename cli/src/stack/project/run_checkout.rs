@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use compose::Stack;
-use protocol::swarm::GetStackResponse;
+use protocol::swarm::{GetStackResponse, ProjectOrigin};
 use rollout::plan::run_data::{CheckoutRole, writes_of_other_checkout};
 use swarm_client::{Client, Error};
 
@@ -61,12 +61,18 @@ pub(super) fn role_of(folder: &Path, stored: &GetStackResponse) -> CheckoutRole 
     if last.is_some_and(|last| origin::is_last_checkout(folder, last)) {
         return CheckoutRole::Last;
     }
-    if pipeline::is_ci() || is_behind_recorded_path(folder, &stored.folder) {
+    if is_behind_recorded_path(folder, &stored.folder) {
         return CheckoutRole::Next;
     }
+    role_of_other_folder(last, pipeline::is_ci())
+}
 
-    match last {
-        Some(last) if origin::still_exists(last) => CheckoutRole::BesideLast(last.folder.clone()),
+/// Returns what a folder is to a project that was `last` deployed from another one. A CI job counts as the next deployment,
+/// unless a person deploys the project from a folder of this machine: the job then more likely runs tests.
+fn role_of_other_folder(last: Option<&ProjectOrigin>, is_ci: bool) -> CheckoutRole {
+    match last.filter(|last| origin::still_exists(last)) {
+        Some(last) if last.is_outside_ci || !is_ci => CheckoutRole::BesideLast(last.folder.clone()),
+        Some(_) | None if is_ci => CheckoutRole::Next,
         Some(_) | None => CheckoutRole::Remote,
     }
 }
@@ -82,6 +88,20 @@ mod tests {
     use std::{fs, os::unix::fs::symlink};
 
     use super::*;
+
+    #[test]
+    fn ci_job_is_a_clone_only_beside_a_folder_that_a_person_has_deployed() {
+        let folder = tempfile::tempdir().unwrap();
+        let of_person = ProjectOrigin { is_outside_ci: true, ..origin::of_folder(folder.path()) };
+        let of_pipeline = ProjectOrigin { is_outside_ci: false, ..of_person.clone() };
+        let role_of_job = |last| role_of_other_folder(Some(last), true);
+
+        assert_eq!(role_of_job(&of_person), CheckoutRole::BesideLast(of_person.folder.clone()));
+        assert_eq!(role_of_job(&of_pipeline), CheckoutRole::Next);
+
+        folder.close().unwrap();
+        assert_eq!(role_of_job(&of_person), CheckoutRole::Next);
+    }
 
     #[test]
     fn clone_beside_the_deployed_folder_chooses_no_places() {
