@@ -44,7 +44,7 @@ pub struct DeployedProject {
     pub places: ProjectRecord,
     /// A random ID, with which the IDs of new places begin.
     pub id_prefix: String,
-    /// The folders of other projects that a move has turned into volumes.
+    /// The folders of other projects that have become volumes. One that was sent has no node, and its path on the client.
     pub moved_paths: Vec<ProjectPath>,
     /// The IDs of the nodes to which the leader has bound each volume, also while no task uses it.
     pub bound_nodes: BTreeMap<String, BTreeSet<String>>,

@@ -68,6 +68,6 @@ fn is_unmarked_original(view: &View, path: &ProjectPath) -> bool {
 }
 
 /// Whether no node has answered for an original, and none will be asked.
-pub fn is_unmarked(original: &FolderOriginal) -> bool {
+fn is_unmarked(original: &FolderOriginal) -> bool {
     original.due() == Step::Done && original.kept_path.is_empty() && original.obstacle.is_empty()
 }

@@ -58,6 +58,7 @@ pub(super) fn replace_bind_mounts(
         cloned_folders: &checkout.cloned_folders,
         images: &request.images,
         unselected: specs(&request.unselected_services).collect(),
+        is_for_run: request.is_for_run,
     };
 
     let wanted = specs_mut(&mut request.services).collect();

@@ -1,5 +1,5 @@
 //! Finds the paths in volumes that a deployment may hide or leave. Their nodes say which of them have files, so that only
-//! those stop the deployment.
+//! those stop the deployment. The same goes for the paths in volumes that a run mounts.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +16,10 @@ use protocol::{
 use rollout::plan::data::{file_targets, mounted_path, normalized};
 
 use super::specs;
-use crate::DeployedProject;
+use crate::{
+    DeployedProject,
+    mounts::{outdated::PathInVolume, sources::key_in_folder},
+};
 
 /// Returns the paths to ask for, each as `VOLUME/PATH`, by the IDs of their nodes.
 pub fn volume_questions(
@@ -46,7 +49,32 @@ pub fn volume_questions(
             ask(node_id, volume);
         }
     }
+
+    for PathInVolume { volume, path, .. } in paths_of_run(request, project) {
+        let node_ids = project.bound_nodes.get(&volume).filter(|node_ids| node_ids.len() == 1);
+        if let Some(node_id) = node_ids.and_then(BTreeSet::first) {
+            ask(node_id, path);
+        }
+    }
     questions
+}
+
+/// Returns the sources of a run that lie inside volumes.
+fn paths_of_run<'p>(
+    request: &PrepareRequest,
+    project: &'p DeployedProject,
+) -> Vec<PathInVolume<'p>> {
+    let Some(checkout) = &request.checkout else { return Vec::new() };
+    let runs = specs(&request.services).filter(|spec| request.is_for_run || spec.is_placeholder());
+
+    let mut paths = Vec::new();
+    for mount in runs.flat_map(ServiceSpec::bind_mounts) {
+        let described = checkout.sources.get(&mount.source);
+        let key = key_in_folder(&mount.source, described, Path::new(&checkout.folder));
+
+        paths.extend(PathInVolume::of(&request.project, &key, &project.places.places));
+    }
+    paths
 }
 
 /// Returns the node of a use whose data is one copy of one volume. A use also stands for the volumes of further replicas.

@@ -17,6 +17,7 @@ pub(crate) mod links;
 pub mod moves;
 mod nested;
 mod node_needs;
+pub(crate) mod outdated;
 mod parts;
 mod path_warnings;
 pub(crate) mod renamed;
@@ -68,6 +69,8 @@ pub struct ProjectFolder<'p> {
     pub images: &'p BTreeMap<String, ImagePaths>,
     /// The services of the files that this deployment leaves out. They share sources and ports with the others.
     pub unselected: Vec<&'p ServiceSpec>,
+    /// Whether the plan is for a one-off run.
+    pub is_for_run: bool,
 }
 
 /// What the plan needs to know about the cluster.

@@ -7,9 +7,8 @@ use protocol::{
     project_path::volume_of,
     swarm::mount_source::Declaration,
     wire::{Mount, ServiceSpec},
-    writers::{is_named_like_configuration, is_named_like_state},
 };
-use rollout::plan::run_data::PROJECT_FOLDER;
+use rollout::plan::run_data::is_settings_file;
 
 use super::MountPlanner;
 
@@ -19,7 +18,7 @@ impl MountPlanner<'_> {
     /// node that the service must run on, if any.
     ///
     /// Returns `None` if no folder around the source is a volume, if the service mounts the project folder directly or
-    /// cannot use the volume, if the source is a configuration file, or if the service already has a read-only copy of it.
+    /// cannot use the volume, if the source is a configuration file or the input of a run, or if the service already has a read-only copy of it.
     pub(super) fn outer_volume(
         &self,
         mount: &Mount,
@@ -42,7 +41,8 @@ impl MountPlanner<'_> {
 
         let is_file = self.is_file(mount);
         let is_plain_file = is_file && !self.is_declared(mount, Declaration::Data);
-        if is_plain_file && self.has_settings(mount, key) {
+        let has_settings = is_plain_file && self.has_settings(mount, key);
+        if has_settings || self.is_local_input(mount, spec) {
             return None;
         }
 
@@ -64,10 +64,7 @@ impl MountPlanner<'_> {
     /// Whether a file inside the folder `outer_key` is one that only the user edits. It is then sent by itself, so that it
     /// ties its service to no node.
     fn has_settings(&self, file: &Mount, outer_key: &str) -> bool {
-        let may_be_saved = outer_key != PROJECT_FOLDER && is_named_like_state(&file.source);
-        let is_named_so = is_named_like_configuration(&file.source) && !may_be_saved;
-
-        is_named_so || self.is_declared(file, Declaration::Source)
+        is_settings_file(&file.source, outer_key) || self.is_declared(file, Declaration::Source)
     }
 
     /// Returns a mount of the innermost writable folder around a source that has a volume of its own.

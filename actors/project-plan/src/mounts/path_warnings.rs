@@ -1,6 +1,6 @@
 //! Warns if a service mounts a path of a node that may not have the files that the user expects.
 
-use protocol::{finding::FindingCode, swarm::ProjectPath, wire::Mount};
+use protocol::{finding::FindingCode, wire::Mount};
 
 use super::{MountPlanner, RESET_ADVICE};
 
@@ -22,8 +22,6 @@ impl MountPlanner<'_> {
             let statement = format!("{key} is mounted from whichever node runs the task");
             self.findings.push(FindingCode::NodePath.of_service(service, statement));
         }
-
-        self.warn_of_moved_data(mount, path, service, home);
     }
 
     /// Warns if a service keeps the `path` of an earlier deployment, such as `/srv/v1/data`, although the source of
@@ -47,24 +45,6 @@ impl MountPlanner<'_> {
             let remedy = format!("{advice}{RESET_ADVICE}");
             let finding = FindingCode::MountElsewhere.of_service(service, statement);
             self.findings.push(finding.with_remedy(remedy));
-        }
-    }
-
-    /// Warns if a project has moved the data at `path` on the node `home` into a volume, so that `path` is an old
-    /// copy.
-    fn warn_of_moved_data(&mut self, mount: &Mount, path: &str, service: &str, home: Option<&str>) {
-        let key = self.sources.key(mount);
-
-        let is_original =
-            |moved: &&ProjectPath| home == Some(&moved.node_id) && moved.provides(path);
-        if let Some(moved) = self.cluster.project.moved_paths.iter().find(is_original) {
-            let statement = format!(
-                "{key} is outdated, because the project {} has moved that data to volume {}",
-                moved.project,
-                moved.name()
-            );
-            let finding = FindingCode::MountElsewhere.of_service(service, statement);
-            self.findings.push(finding.with_remedy("mount that volume as an external one"));
         }
     }
 }

@@ -132,6 +132,7 @@ impl MountPlanner<'_> {
                     ..Default::default()
                 });
                 let replacement = self.replacement(&mount, &written, home)?;
+                self.find_outdated_copy(&mount, &replacement, &written, home);
                 self.add_bind_mount(mount, replacement, spec, home)?;
             } else {
                 container(spec).mounts.push(mount);

@@ -4,6 +4,7 @@ mod deployment;
 mod execute;
 mod keys;
 mod order;
+mod outdated;
 mod remove;
 mod replicas;
 mod volumes;

@@ -24,6 +24,7 @@ pub(super) fn request(
     request.resets_places = options.mounts.reset_mounts;
     request.create = options.create;
     request.is_for_restart = options.is_for_restart;
+    request.is_for_run = options.is_run_itself;
 
     let checkout = request.checkout.get_or_insert_default();
     checkout.origin = Some(local.origin.clone());
@@ -37,6 +38,10 @@ pub(super) fn request(
     request.accepted.clone_from(&options.acceptance.harms.codes);
     if options.manner.dry_run {
         request.accepted.push(FindingCode::SecondWriter.name().to_owned());
+    }
+    // A preview is meant to have its own copy of a folder that another project has too.
+    if options.is_disposable {
+        request.accepted.push(FindingCode::MountElsewhere.name().to_owned());
     }
     request
 }

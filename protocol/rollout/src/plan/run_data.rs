@@ -13,6 +13,7 @@ use protocol::{
     finding::{Finding, FindingCode},
     injected_bug,
     swarm::{MountPlace, PrepareRequest, ProjectCheckout},
+    writers::{is_named_like_configuration, is_named_like_state},
 };
 
 /// The key of the project folder itself.
@@ -23,7 +24,7 @@ pub const PROJECT_FOLDER: &str = "./";
 pub enum CheckoutRole {
     /// The last deployment came from here.
     Last,
-    /// The next deployment will come from here: it is a CI job, or the path of the last deployment now leads here.
+    /// The next deployment will come from here: it is a job of the pipeline that deploys, or the path of the last deployment now leads here.
     Next,
     /// The last deployment came from this other folder, which still exists on the same machine.
     BesideLast(String),
@@ -93,6 +94,12 @@ impl<'p> RecordedSource<'p> {
         let CheckoutRole::BesideLast(last) = role else { return None };
         found.is_none().then(|| last.clone())
     }
+}
+
+/// Whether a file inside the writable folder `outer_key` is named like one that only the user edits, such as a script.
+pub fn is_settings_file(path: &str, outer_key: &str) -> bool {
+    let may_be_saved = outer_key != PROJECT_FOLDER && is_named_like_state(path);
+    is_named_like_configuration(path) && !may_be_saved
 }
 
 /// Returns the path that a relative key such as `../shared` has in a project folder.

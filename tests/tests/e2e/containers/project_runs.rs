@@ -112,3 +112,27 @@ fn folder_of_compose_is_replaced_only_if_git_has_all_its_files() {
     fs::remove_file(data.join("table")).expect("the file");
     up().expect("nothing is left behind");
 }
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn run_reads_no_outdated_copy_inside_a_sent_project_folder() {
+    let machine = Machine::start();
+    machine.write_services(
+        "web: {<<: *quick, volumes: ['.:/app']}, tool: {<<: *quick, profiles: [t]}",
+    );
+    machine.write("up/table", "seed");
+    machine.write("job.sh", "echo from-script");
+    machine.run("up --send-files");
+    machine.shell("web", "printf live-rows >/app/up/table");
+    let run = |words: &str| machine.try_run(&format!("run --rm -T -v {words}"));
+
+    assert_has(&run("./up/table:/f:ro tool cat /f").expect("a file is a part"), "live-rows");
+    assert_has(&run(".:/p:ro tool cat /p/up/table").expect("it has a volume"), "live-rows");
+    assert_has(&run("./job.sh:/s:ro tool sh /s").expect("it is source"), "from-script");
+
+    // Only a recent engine can mount a folder within a volume.
+    match run("./up:/p:ro tool cat /p/table") {
+        Ok(output) => assert_has(&output, "live-rows"),
+        Err(refusal) => assert_has(&refusal, "mount ./ itself"),
+    }
+}

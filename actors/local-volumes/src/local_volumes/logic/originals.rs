@@ -2,17 +2,20 @@
 //!
 //! The commit of a move only stores the step that is due. The node takes it afterwards, however long it is away.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
-use actors_placement::bindings::{copies, key, of_volume, unmarked_originals::is_unmarked};
+use actors_placement::bindings::{copies, key, of_volume};
 use actors_state::store::{Error, Transaction, View};
 use project_plan::FormerFolder;
 use protocol::{
     release::{NodeProgram, ReleaseAge},
-    swarm::{FolderOriginal, FolderState, ProjectPath, ProjectRecord, folder_original::Step},
+    swarm::{
+        FolderOriginal, FolderState, MountPlace, ProjectPath, ProjectRecord, folder_original::Step,
+    },
     wire::node_status::State,
     writers::is_named_like_configuration,
 };
+use rollout::plan::{data::normalized, run_data::path_of_key};
 
 /// How many originals a transaction changes.
 const ORIGINALS_MAX: usize = 16;
@@ -93,25 +96,48 @@ pub fn former_folders(view: &View, project: &str) -> Vec<FormerFolder> {
     folders
 }
 
-/// Returns the paths with data that the projects other than `project` have moved into volumes. A plan warns of them, because
-/// no node has marked those of release 0.6.
+/// Returns the folders and files of the projects other than `project` whose live data is in volumes. Those that were sent
+/// have no node, and their paths on the machine of the last deployment.
 pub fn moved_paths_of_others(view: &View, project: &str) -> Vec<ProjectPath> {
     let mut paths = Vec::new();
 
-    for (_, record) in view.projects().filter(|(other, _)| other != project) {
-        let relocations = record.data.unwrap_or_default().relocations;
-        let moved = relocations.into_iter().flat_map(|relocation| relocation.paths);
-        paths.extend(moved.filter(|path| path.is_written));
+    // `down` clears the listed moves, and release 0.6 has stored no originals.
+    let mut stored = BTreeMap::<String, Vec<ProjectPath>>::new();
+    for path in view.all_states::<FolderOriginal>().filter_map(|original| original.path) {
+        stored.entry(path.project.clone()).or_default().push(path);
     }
 
-    // `down` clears the listed moves.
-    for original in view.all_states::<FolderOriginal>().filter(is_unmarked) {
-        let Some(path) = original.path.filter(|path| path.project != project) else { continue };
+    for (other, record) in view.projects().filter(|(other, _)| other != project) {
+        let mut moved = stored.remove(&other).unwrap_or_default();
+        let listed = of_listed_moves(record.clone());
+        moved.extend(listed.into_iter().filter_map(|original| original.path));
+        moved.retain(|path| record.places.get(&path.key).is_none_or(MountPlace::is_volume));
 
-        let place = view.project(&path.project).and_then(|mut own| own.places.remove(&path.key));
-        let is_in_use_again = place.is_some_and(|place| !place.is_volume());
-        if !is_in_use_again {
-            paths.push(path);
+        paths.append(&mut moved);
+        paths.extend(sent_paths(&other, &record));
+    }
+
+    paths.retain(|path| of_volume(view, &path.name()).next().is_some());
+    paths
+}
+
+/// Returns the sources of a project that have volumes of their own. Those of a preview hold nothing that others could need.
+fn sent_paths(project: &str, record: &ProjectRecord) -> Vec<ProjectPath> {
+    let data = record.data.as_ref().filter(|data| !data.is_preview);
+    let Some(origin) = data.and_then(|data| data.origin.as_ref()) else { return Vec::new() };
+
+    let mut paths = Vec::new();
+    for (key, place) in &record.places {
+        if place.is_volume() && place.part_of.is_empty() {
+            // The home folder of the client is unknown, so a key such as `~/data` stands for its path.
+            let path = path_of_key(key, Path::new(&origin.folder)).unwrap_or_else(|| key.into());
+            paths.push(ProjectPath {
+                project: project.to_owned(),
+                key: key.clone(),
+                path: normalized(&path),
+                is_written: true,
+                ..Default::default()
+            });
         }
     }
     paths

@@ -242,6 +242,28 @@ fn other_project_learns_of_an_unmarked_original_after_the_list_of_moves_is_gone(
 }
 
 #[test]
+fn other_project_learns_of_a_marked_original_after_the_list_of_moves_is_gone() {
+    let mut tx = after_move();
+    let mut record = tx.project("shop").unwrap();
+    record.data.as_mut().unwrap().relocations.clear();
+    tx.put_project("shop", &record).unwrap();
+
+    assert_eq!(originals::moved_paths_of_others(&tx, "report").len(), 1);
+}
+
+#[test]
+fn other_project_learns_of_a_sent_folder_by_its_path_on_the_client() {
+    let mut tx = after_move();
+    let mut record = tx.project("shop").unwrap();
+    record.data.as_mut().unwrap().origin.get_or_insert_default().folder = "/home/shop".into();
+    tx.put_project("shop", &record).unwrap();
+
+    let paths = originals::moved_paths_of_others(&tx, "report");
+
+    assert!(paths.iter().any(|sent| sent.path == "/home/shop/pg" && sent.node_id.is_empty()));
+}
+
+#[test]
 fn service_cannot_begin_to_mount_an_unmarked_original() {
     let mut tx = after_move();
     add_service(&mut tx, "report", &[]);

@@ -57,7 +57,13 @@ pub(super) fn take_for_deployment(view: &View, request: &PrepareRequest) -> Depl
     project.former_folders = former_folders(view, &request.project);
 
     let is_outside = |checkout: &ProjectCheckout| {
-        checkout.sources.keys().any(|source| !Path::new(source).starts_with(&checkout.folder))
+        let real_folder =
+            checkout.origin.as_ref().map_or(&checkout.folder, |origin| &origin.folder);
+
+        checkout.sources.iter().any(|(source, found)| {
+            !Path::new(source).starts_with(&checkout.folder)
+                || !Path::new(&found.resolved_path).starts_with(real_folder)
+        })
     };
     if request.checkout.as_ref().is_some_and(is_outside) {
         project.moved_paths = moved_paths_of_others(view, &request.project);

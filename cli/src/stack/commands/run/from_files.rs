@@ -25,6 +25,7 @@ use super::{
     volume_paths::{PlannedPaths, remove_replaced_mounts},
 };
 use crate::{
+    accept,
     connection::Connection,
     service::ApplyOptions,
     stack::{
@@ -71,7 +72,7 @@ pub(super) async fn prepare(
     await_deployment_in_progress(project, &stack, &name).await?;
 
     let mut staging_options = deploy_options(flags, files);
-    let moved_mounts =
+    let mut moved_mounts =
         take_and_check_mounts(project, &stack, &name, additions, &staging_options).await?;
 
     *staging_options.written_by_run = moved_mounts.writes_of_run(&in_files.spec);
@@ -102,9 +103,10 @@ pub(super) async fn prepare(
 
     // `stage` uploads what the service needs, and returns its spec without deploying it.
     let mut staged = Box::pin(stage(&mut project.client, run_stack, &staging_options)).await?;
+    let mut spec = staged.specs.remove(0);
+    moved_mounts.note_volumes(&spec);
     text::findings::print(&moved_mounts.findings);
 
-    let mut spec = staged.specs.remove(0);
     restore_ports(&in_files.spec, &mut spec)?;
     Ok(PreparedRun { spec, file_changes: staged.file_changes })
 }
@@ -141,7 +143,7 @@ async fn deploy_prerequisites(
 }
 
 /// Takes the paths that need the plan out of `additions`. Fails if the run of the service `name`, or one of its
-/// dependencies in `stack`, could write to the data of another checkout.
+/// dependencies in `stack`, could write to the data of another checkout, or if a path has outdated files inside it.
 async fn take_and_check_mounts(
     project: &mut DeployedProject,
     stack: &Stack,
@@ -155,6 +157,7 @@ async fn take_and_check_mounts(
     let mut paths =
         PlannedPaths::take(additions, service, &folder, &stored.places, &project.client)?;
     paths.heed_recorded_folder(&folder, &stored.folder);
+    accept::check(&paths.findings, &options.acceptance.harms.codes)?;
 
     let mut as_run = stack.clone();
     paths.add_to(&mut as_run, name);

@@ -3,6 +3,7 @@
 mod from_files;
 mod node_paths;
 mod overrides;
+mod volume_data;
 mod volume_paths;
 
 use std::env;

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use compose::Stack;
+use compose::{Stack, lacks_files};
 use protocol::{
     finding::{Finding, FindingCode},
     swarm::MountPlace,
@@ -15,7 +15,10 @@ use protocol::{
 use rollout::plan::run_data::{PROJECT_FOLDER, RecordedSource, path_of_key};
 use swarm_client::{Client, Error};
 
-use super::node_paths::{NodePaths, UserFolder, on_node_of_data};
+use super::{
+    node_paths::{NodePaths, UserFolder, on_node_of_data},
+    volume_data::{in_volume_of_project, means_local_files},
+};
 use crate::stack::options::RunWrites;
 
 /// The bind mounts of the flags that go into the plan.
@@ -28,6 +31,8 @@ pub(super) struct PlannedPaths {
     node_id: Option<String>,
     /// The keys of the writable folders in the project that are mounted from this machine, and have no place.
     unplaced_keys: Vec<String>,
+    /// The keys of the folders whose volumes the mounts may get, by the targets of these mounts.
+    volume_keys: BTreeMap<String, String>,
     pub(super) findings: Vec<Finding>,
 }
 
@@ -131,9 +136,11 @@ impl PlannedPaths {
                 let message = format!(
                     "{target} has the files of this folder, and not the live data of {key}"
                 );
-                let remedy = format!("if the run needs that, mount {key} itself");
-                self.findings
-                    .push(FindingCode::MountElsewhere.about(key, message).with_remedy(remedy));
+                let remedy = format!("mount {key} itself, and no folder around it");
+                let finding = FindingCode::MountElsewhere.about(key, message).with_remedy(remedy);
+
+                let has_outdated_files = data.place.is_volume() && !lacks_files(path);
+                self.findings.push(if has_outdated_files { finding.as_harm() } else { finding });
             }
         }
     }
@@ -141,11 +148,7 @@ impl PlannedPaths {
     fn add_project_data(&mut self, mount: Mount, data: &RecordedSource<'_>) {
         // The plan itself reports a place that is a path of a node.
         if data.place.is_volume() {
-            let message = format!(
-                "the run gets the volume that holds {}, and not the files of this folder",
-                data.key
-            );
-            self.findings.push(FindingCode::MountElsewhere.about(data.key, message));
+            self.volume_keys.insert(mount.target.clone(), data.key.to_owned());
         }
 
         let written = Path::new(data.key).join(&data.inner);
@@ -153,6 +156,20 @@ impl PlannedPaths {
             self.relative_sources.insert(mount.source.clone(), written.display().to_string());
         }
         self.mounts.push(mount);
+    }
+
+    /// Tells the user for which of these paths the `planned` spec has a volume.
+    pub(super) fn note_volumes(&mut self, planned: &ServiceSpec) {
+        let mounts = planned.container().into_iter().flat_map(|container| &container.mounts);
+
+        for mount in mounts.filter(|mount| mount.r#type() == Type::Volume) {
+            if let Some(key) = self.volume_keys.get(&mount.target) {
+                let message = format!(
+                    "the run gets the volume that holds {key}, and not the files of this folder"
+                );
+                self.findings.push(FindingCode::MountElsewhere.about(key, message));
+            }
+        }
     }
 
     /// Adds a path of a machine that is no node.
@@ -243,10 +260,15 @@ fn data_elsewhere<'p>(
     client: &Client,
 ) -> Option<RecordedSource<'p>> {
     let path = Path::new(&mount.source);
-    let data = RecordedSource::innermost(path, places, |key| local_path(key, folder))?;
+    let data = RecordedSource::innermost(path, places, |key| local_path(key, folder))
+        .or_else(|| in_volume_of_project(path, folder, places))?;
+
+    if data.place.is_volume() {
+        return (!means_local_files(mount, &data)).then_some(data);
+    }
 
     // The path is the same on the node of the data, so the run only has to go there.
-    if data.key.starts_with('/') && !data.place.is_volume() {
+    if data.key.starts_with('/') {
         return None;
     }
 
@@ -429,6 +451,21 @@ mod tests {
         assert_eq!(path_of("../data"), Some("/srv/data".into()));
         assert_eq!(path_of("/mnt/data"), Some("/mnt/data".into()));
         assert_eq!(path_of("~/data"), env::home_dir().map(|home| home.join("data")));
+    }
+
+    #[test]
+    fn run_stops_if_its_outer_folder_has_an_outdated_copy_of_a_volume() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("data");
+        fs::write(&path, "outdated").unwrap();
+
+        let place = MountPlace::default();
+        let data = RecordedSource { key: "./data", place: &place, inner: PathBuf::new() };
+        let outer = bind(folder.path().to_str().unwrap(), "/p");
+        let mut planned = PlannedPaths::default();
+        planned.add_nested_data(&data, &path, &[outer], &ServiceSpec::default());
+
+        assert!(planned.findings[0].is_harm);
     }
 
     #[test]
