@@ -59,6 +59,8 @@ pub struct WriterChange<'s> {
     pub deployed: Vec<&'s ServiceSpec>,
     /// The services of the files that no active profile selects.
     pub inactive: BTreeSet<&'s str>,
+    /// For a wanted service: the services that are not written, and to which the files give some of the same data.
+    pub unselected_sharers: BTreeMap<&'s str, &'s [String]>,
     /// The services whose write waits for a dependency.
     pub delayed: BTreeSet<&'s str>,
     /// Whether the cluster makes `sticky: require` the default.
@@ -123,6 +125,11 @@ impl<'s> WriterChange<'s> {
             let shares_on_purpose = data.overlaps_any(&continuously_written(updated));
             let is_safe = shares_on_purpose || self.is_awaited(old, new);
             return (!is_safe).then_some(WriterRelation::LateHandover);
+        }
+
+        let mut sharers = self.unselected_sharers.get(new.name()).copied().into_iter().flatten();
+        if sharers.any(|sharer| sharer == old.name()) {
+            return None;
         }
 
         let is_same_service = if self.inactive.contains(old.name()) {
@@ -234,6 +241,21 @@ pub fn continuously_written(spec: &ServiceSpec) -> BTreeSet<WrittenData> {
     Writer::of_service(spec).map(|writer| writer.data(FIRST_SLOT)).unwrap_or_default()
 }
 
+/// Returns the names of those `others` that write to some data of a service, once that is started.
+pub fn sharers_among<'s>(
+    spec: &ServiceSpec,
+    others: impl Iterator<Item = &'s ServiceSpec>,
+) -> Vec<String> {
+    let mut started = spec.clone();
+    started.start();
+    let written = continuously_written(&started);
+
+    let shares = |other: &&ServiceSpec| {
+        continuously_written(other).iter().any(|data| data.overlaps_any(&written))
+    };
+    others.filter(shares).map(|other| other.name().to_owned()).collect()
+}
+
 /// Returns `db` for the service `shop_db` of the stack `shop`.
 fn name_in_files(spec: &ServiceSpec) -> Option<&str> {
     spec.name().strip_prefix(spec.label(NAMESPACE_LABEL)?)?.strip_prefix('_')
@@ -330,6 +352,23 @@ mod tests {
         let change = WriterChange { inactive: ["shop_db"].into(), ..change(&[&new], &[&old]) };
 
         assert_eq!(change.second_writers()[0].relation, WriterRelation::SameService);
+    }
+
+    #[test]
+    fn unselected_service_shares_on_purpose_if_the_files_give_it_the_data() {
+        let side = writer("shop", "side");
+        let db = writer("shop", "db");
+        let scaled_down = stopped(&db);
+        let sharers = sharers_among(&db, [&side, &stopped(&writer("shop", "old"))].into_iter());
+        assert_eq!(sharers, ["shop_side"]);
+
+        let change = WriterChange {
+            inactive: ["shop_side"].into(),
+            unselected_sharers: [("shop_db", &sharers[..])].into(),
+            ..change(&[&db], &[&scaled_down, &side])
+        };
+
+        assert!(change.second_writers().is_empty());
     }
 
     #[test]

@@ -8,6 +8,7 @@ use protocol::{
     swarm::{Preparation, ProjectFacts, ReplaceCause, ServiceFacts},
     wire::{Service, ServiceSpec, Task},
 };
+use rollout::second_writer::sharers_among;
 use swarm_client::{
     Client, Error,
     object::{service, task::is_running},
@@ -76,6 +77,9 @@ impl FactSources<'_> {
             let deferred_order = self.image_volumes.deferred_orders.get(name).cloned();
             let names_in_files = self.names_in_files.get(name).cloned().unwrap_or_default();
             let mut facts = ServiceFacts { deferred_order, names_in_files, ..Default::default() };
+
+            let unselected = self.stack.unselected.iter().map(|service| &service.spec);
+            facts.unselected_sharers = sharers_among(&wanted.spec, unselected);
 
             if let Some(deployed) = deployed {
                 let cause = self.reason_for_new_tasks(&wanted.spec, deployed, &tasks, findings);

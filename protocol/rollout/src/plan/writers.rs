@@ -91,6 +91,10 @@ pub fn check(
         }
     }
 
+    for (name, of_service) in request.facts.iter().flat_map(|facts| &facts.services) {
+        change.unselected_sharers.insert(name, &of_service.unselected_sharers);
+    }
+
     // An orphan is a service of this stack that the files no longer have. It keeps writing unless the deployment
     // removes it (`prune`).
     let is_orphan = |spec: &&ServiceSpec| {
