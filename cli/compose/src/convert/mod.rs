@@ -120,7 +120,7 @@ pub struct StackService {
     pub spec: ServiceSpec,
     /// The full names of the services that it waits for.
     pub depends_on: BTreeMap<String, Condition>,
-    /// The services whose volumes it has through `volumes_from`, also indirectly, in the order of their precedence.
+    /// The items of its `volumes_from`, in the order of their precedence.
     pub volume_sources: Vec<VolumeSource>,
     pub(crate) restrictions: ServiceRestrictions,
 }

@@ -1,7 +1,10 @@
 //! Rewrites the keys of a Compose project that refer to other services into keys that stacks have. Also names
 //! anonymous volumes, and turns container names into network aliases.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+};
 
 use protocol::{container_option::volume_name, local_volume::SLOT_SUFFIX};
 use rollout::plan::data::anonymous::VolumeSource;
@@ -51,11 +54,12 @@ pub(super) fn resolve_references(
     let originals = services.clone();
     for (key, service) in services {
         if let Some(volumes_from) = service.get("volumes_from") {
-            let mounts = own_and_shared_mounts(service, &originals, 0, context)?;
+            let ResolvedMounts { mounts, sources } =
+                own_and_shared_mounts(service, &originals, stack, 0, context)?;
             service.insert("volumes", volumes_from.with(Value::List(mounts)));
 
             await_volume_sources(service);
-            volume_sources.insert(key.clone(), sources_of(service, &originals, stack));
+            volume_sources.insert(key.clone(), sources);
         }
 
         let mut aliases = link_aliases.remove(key).unwrap_or_default();
@@ -187,15 +191,15 @@ fn has_several_replicas(service: &Node) -> bool {
     replicas.number::<u64>().is_ok_and(|count| count > 1)
 }
 
-/// Returns the key and the mode of each item of `volumes_from`.
-fn volumes_from(service: &Node) -> Vec<(&str, &str)> {
-    let items = Field(service.get("volumes_from")).one_or_more().iter().filter_map(Node::as_text);
-    items.map(|item| item.split_once(':').unwrap_or((item, "rw"))).collect()
+/// Splits an item of `volumes_from`, `SERVICE[:ro|:rw]`.
+fn key_and_mode(item: &str) -> (&str, &str) {
+    item.split_once(':').unwrap_or((item, "rw"))
 }
 
 /// Lets a service start after those whose volumes it has, because their images fill these volumes.
 fn await_volume_sources(service: &mut Node) {
-    let keys = Vec::from_iter(volumes_from(service).into_iter().map(|(key, _)| key.to_owned()));
+    let items = Field(service.get("volumes_from")).one_or_more().iter().filter_map(Node::as_text);
+    let keys = Vec::from_iter(items.map(key_and_mode).map(|(key, _mode)| key.to_owned()));
 
     for key in keys {
         let dependencies = section_mut(service, "depends_on");
@@ -205,22 +209,11 @@ fn await_volume_sources(service: &mut Node) {
     }
 }
 
-/// Returns the services whose volumes a service has, in the order of their precedence. Its mounts have been resolved,
-/// which rules out a cycle.
-fn sources_of(service: &Node, services: &Mapping, stack: &str) -> Vec<VolumeSource> {
-    let mut sources = Vec::new();
-
-    for (key, mode) in volumes_from(service).into_iter().rev() {
-        let is_read_only = mode == "ro";
-        sources.push(VolumeSource { service: project_service_name(stack, key), is_read_only });
-
-        let Some(owner) = services.get(key) else { continue };
-        for mut indirect in sources_of(owner, services, stack) {
-            indirect.is_read_only |= is_read_only;
-            sources.push(indirect);
-        }
-    }
-    sources
+/// The `volumes` of a service, followed by those that it shares.
+struct ResolvedMounts {
+    mounts: Vec<Node>,
+    /// The items of `volumes_from`, in the order of their precedence.
+    sources: Vec<VolumeSource>,
 }
 
 /// Returns the mounts of a service, including the mounts that it gets through `volumes_from`. If several have one
@@ -229,48 +222,57 @@ fn sources_of(service: &Node, services: &Mapping, stack: &str) -> Vec<VolumeSour
 fn own_and_shared_mounts(
     service: &Node,
     services: &Mapping,
+    stack: &str,
     depth: usize,
     context: &mut Context<'_>,
-) -> Result<Vec<Node>> {
+) -> Result<ResolvedMounts> {
     // Copies count against the size limits, because references can multiply them.
     let extent = service.extent();
     context.count(&service.place, extent.values, extent.bytes)?;
 
     let mut mounts = Field(service.get("volumes")).list()?.to_vec();
+    let mut taken = own_targets(service);
+    let mut sources = Vec::new();
+
     for item in Field(service.get("volumes_from")).list()?.iter().rev() {
-        let mut shared = shared_mounts(item, services, depth, context)?;
-        let is_taken = |target: &str| mounts.iter().any(|mount| mount.text_of("target") == target);
-        shared.retain(|mount| !is_taken(mount.text_of("target")));
+        let (key, mode) = key_and_mode(item.text()?);
+        // The depth ends a cycle of services that take each other's volumes.
+        let is_supported = depth < NESTING_MAX && matches!(mode, "ro" | "rw");
+        let Some(owner) = services.get(key).filter(|_| is_supported) else {
+            return Err(item.error(
+                "only the `volumes` of another service of the project can be shared: list them in both",
+            ));
+        };
+
+        let mut shared = own_and_shared_mounts(owner, services, stack, depth + 1, context)?.mounts;
+        shared.retain(|mount| !taken.contains(Path::new(mount.text_of("target"))));
+
+        let is_read_only = mode == "ro";
+        if is_read_only {
+            for mount in &mut shared {
+                mount.insert("read_only", item.with_text("true"));
+            }
+        }
+
+        let targets = Vec::from_iter(shared.iter().map(|mount| mount.text_of("target").to_owned()));
+        taken.extend(targets.iter().map(PathBuf::from));
         mounts.extend(shared);
+        sources.push(VolumeSource {
+            service: project_service_name(stack, key),
+            is_read_only,
+            targets,
+        });
     }
-    Ok(mounts)
+    Ok(ResolvedMounts { mounts, sources })
 }
 
-/// Returns the mounts that an item of `volumes_from`, `SERVICE[:ro|:rw]`, stands for.
-fn shared_mounts(
-    item: &Node,
-    services: &Mapping,
-    depth: usize,
-    context: &mut Context<'_>,
-) -> Result<Vec<Node>> {
-    let unsupported = || {
-        item.error(
-            "only the `volumes` of another service of the project can be shared: list them in both",
-        )
-    };
-    let text = item.text()?;
-    let (name, mode) = text.split_once(':').unwrap_or((text, "rw"));
-    let owner = services.get(name).ok_or_else(unsupported)?;
-    // The depth ends a cycle of services that take each other's volumes.
-    if depth >= NESTING_MAX || !matches!(mode, "ro" | "rw") {
-        return Err(unsupported());
-    }
+/// Returns the paths at which the `volumes` and the `tmpfs` of a service mount something.
+fn own_targets(service: &Node) -> BTreeSet<PathBuf> {
+    let volumes = Field(service.get("volumes")).one_or_more().iter();
+    let tmpfs = Field(service.get("tmpfs")).one_or_more().iter();
 
-    let mut mounts = own_and_shared_mounts(owner, services, depth + 1, context)?;
-    if mode == "ro" {
-        for mount in &mut mounts {
-            mount.insert("read_only", item.with_text("true"));
-        }
-    }
-    Ok(mounts)
+    let mut targets =
+        BTreeSet::from_iter(volumes.map(|mount| PathBuf::from(mount.text_of("target"))));
+    targets.extend(tmpfs.filter_map(|item| item.as_text()?.split(':').next()).map(PathBuf::from));
+    targets
 }

@@ -91,6 +91,24 @@ fn unsupported_or_invalid_value_is_refused_with_its_key() {
 }
 
 #[test]
+fn own_mount_wins_over_a_shared_one() {
+    for own in ["volumes: [{type: tmpfs, target: /data/}]", "tmpfs: ['/data:size=1m']"] {
+        let stack = project(&format!("volumes_from: [b], {own}")).stack();
+
+        let mounts = &stack.service("demo_a").unwrap().spec.container().unwrap().mounts;
+        let sources = Vec::from_iter(mounts.iter().map(|mount| mount.source.as_str()));
+        assert_eq!(sources, [""], "{own}");
+    }
+}
+
+#[test]
+fn source_of_volumes_lists_the_mounts_that_it_has_given() {
+    let stack = project("volumes_from: [b], volumes: [/own]").stack();
+
+    assert_eq!(stack.service("demo_a").unwrap().volume_sources[0].targets, ["/data"]);
+}
+
+#[test]
 fn anonymous_volume_gets_a_name_that_others_can_share() {
     // `project` gives these keys to the service `a`, and gives the service `b` an anonymous volume at `/data`.
     let stack = project("volumes_from: ['b:ro']").stack();

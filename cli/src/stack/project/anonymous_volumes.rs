@@ -51,9 +51,15 @@ pub(super) fn of_service(
 
 /// Lists each renewed copy also for the services that have it through `volumes_from`, so that they stop too.
 pub(super) fn add_to_sharers(facts: &mut BTreeMap<String, ServiceFacts>, stack: &Stack) {
-    for sharer in &stack.services {
-        let sources = sharer.volume_sources.iter().filter_map(|source| facts.get(&source.service));
-        let mut shared = Vec::from_iter(sources.flat_map(|source| source.renewed_volumes.clone()));
+    let mut renewed = BTreeMap::new();
+    for (owner, of_owner) in facts.iter() {
+        renewed.insert(owner.clone(), of_owner.renewed_volumes.clone());
+    }
+
+    for sharer in stack.services.iter().filter(|service| !service.volume_sources.is_empty()) {
+        // The owner may be the source of a source.
+        let of_others = renewed.iter().filter(|(owner, _)| *owner != sharer.spec.name());
+        let mut shared = Vec::from_iter(of_others.flat_map(|(_, copies)| copies.clone()));
 
         shared.retain(|copy| {
             let mut mounts = sharer.spec.task.iter().flat_map(|task| task.binding_mounts());

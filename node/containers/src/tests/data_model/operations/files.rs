@@ -127,7 +127,8 @@ impl ShopFile {
             mount.readonly = true;
         }
 
-        let source = VolumeSource { service: DATABASE.to_owned(), is_read_only: true };
+        let targets = mounts.iter().map(|mount| mount.target.clone()).collect();
+        let source = VolumeSource { service: DATABASE.to_owned(), is_read_only: true, targets };
         WrittenService { sources: vec![source], ..written(SIDECAR, mounts) }
     }
 }

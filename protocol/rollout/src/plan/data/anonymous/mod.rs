@@ -3,6 +3,7 @@
 //! the name that it has had.
 
 pub mod compose;
+mod inheritance;
 pub mod jobs;
 mod sharing;
 #[cfg(test)]
@@ -25,11 +26,13 @@ use super::normalized;
 use crate::{object::service::name, planner::Running};
 
 /// An item of `volumes_from`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VolumeSource {
     /// The full name of the service.
     pub service: String,
     pub is_read_only: bool,
+    /// The paths at which the files have given the sharing service a mount of this one.
+    pub targets: Vec<String>,
 }
 
 /// A service or a hook as the files describe it.
@@ -38,7 +41,7 @@ pub struct WrittenService {
     /// Its key under `services`.
     pub key: String,
     pub spec: ServiceSpec,
-    /// The services whose volumes it has, also indirectly. The first one with a volume at a path wins.
+    /// The items of its `volumes_from`, from the last to the first. That is the order of their precedence.
     pub sources: Vec<VolumeSource>,
     /// Whether the command replaces its containers in any case.
     pub is_recreated: bool,
@@ -67,17 +70,20 @@ struct EarlierVolume {
 pub fn assign(services: &mut [WrittenService], known: KnownVolumes<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
 
-    for index in 0..services.len() {
-        if services[index].spec.hook_owner().is_none()
-            && !injected_bug!(AnonymousVolumeNotInherited)
-        {
+    // As in Docker, a path gets the first of these: a volume of the service itself, that of a source, that of its image.
+    for index in sharing::sources_first(services) {
+        let keeps_volumes = services[index].spec.hook_owner().is_none()
+            && !injected_bug!(AnonymousVolumeNotInherited);
+
+        if keeps_volumes {
             findings.extend(keep_earlier_volumes(services, index, known));
         }
-    }
-    if !injected_bug!(ImageVolumesNotShared) {
-        findings.extend(sharing::share_image_volumes(services, known));
-    }
-    for index in 0..services.len() {
+        if !injected_bug!(ImageVolumesNotShared) {
+            findings.extend(sharing::share_volumes(services, index, known));
+        }
+        if keeps_volumes {
+            inheritance::keep_volumes_of_removed_sources(services, index, known);
+        }
         jobs::mount_image_volumes(services, index, known);
     }
     findings.extend(services.iter().flat_map(|service| lost_with_canaries(&service.spec, known)));
@@ -126,7 +132,7 @@ fn keep_earlier_volumes(
     let service = services[index].spec.name().to_owned();
     let mut findings = Vec::new();
 
-    for (path, earlier) in known.earlier_volumes(&services[index].spec) {
+    for (path, earlier) in sharing::own_volumes(services, index, known) {
         let spec = &services[index].spec;
         let is_declared_by_image = known.declares(&service, &path);
 
@@ -299,7 +305,7 @@ fn rename(
 
 fn unmount(spec: &mut ServiceSpec, target: &str) {
     if let Some(container) = spec.container_mut() {
-        container.mounts.retain(|mount| mount.target != target);
+        container.mounts.retain(|mount| Path::new(&mount.target) != Path::new(target));
     }
 }
 

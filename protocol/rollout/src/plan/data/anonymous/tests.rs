@@ -23,7 +23,7 @@ fn written(key: &str, mounts: Vec<Mount>) -> WrittenService {
 }
 
 fn sharer(mounts: Vec<Mount>) -> WrittenService {
-    let source = VolumeSource { service: "shop_db".into(), is_read_only: true };
+    let source = VolumeSource { service: "shop_db".into(), is_read_only: true, targets: vec![] };
     WrittenService { sources: vec![source], ..written("backup", mounts) }
 }
 
