@@ -33,11 +33,11 @@ use super::{
 use crate::{
     kind::{ENGINE, ExecutorKind},
     mounted_paths::MountedPaths,
+    mounts::compose_volumes,
     mounts::folder_places::{FolderFacts, FolderPlaces},
     mounts::source_disks::{Presence, SourceDisks, mount_points},
     mounts::superseded_folders::find_mark,
     mounts::used_places,
-    mounts::{compose_named_volumes, compose_volumes},
 };
 
 /// Lists and removes the volumes of tasks in this node's engine.
@@ -194,12 +194,7 @@ impl EngineVolumes {
         let containers = read(&self.node.engine, list).await?;
 
         let of_container = |container| compose_volumes::of_container(container, project);
-        let mut places =
-            compose_volumes::with_data(containers.iter().flat_map(of_container).collect()).await;
-        for container in &containers {
-            places.extend(compose_named_volumes::of_container(container, project));
-        }
-        Ok(places)
+        Ok(compose_volumes::with_data(containers.iter().flat_map(of_container).collect()).await)
     }
 
     /// Returns a folder for temporary copies, on the disk of the state directory.

@@ -1,4 +1,4 @@
-//! Finds the anonymous volumes and the folders of the containers that Docker Compose has created. Only those containers tell
+//! Finds the volumes and the folders of the containers that Docker Compose has created. Only those containers tell
 //! whose they are.
 
 use std::{io, path::PathBuf, time::Duration};
@@ -7,7 +7,6 @@ use futures_util::future::join_all;
 use node_os::blocking::spawn_blocking;
 use protocol::{
     compose_container::{CONFIG_HASH_LABEL, ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_KEY_LABEL},
-    image_volume::is_generated_name,
     local_volume::is_system_path,
     swarm::{ProjectOrigin, UsedPlace, data_use::Kind},
 };
@@ -26,7 +25,7 @@ const NANOS_PER_SECOND: i64 = 1_000_000_000;
 /// How long the node waits for a path, which may be on a mount that hangs. The leader waits five seconds for its answer.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns the anonymous volumes and the paths of a listed container, if that is one of Compose's replicas in a project.
+/// Returns the writable volumes and the paths of a listed container, if that is one of Compose's replicas in a project.
 pub(crate) fn of_container(container: &Value, project: &str) -> Vec<UsedPlace> {
     let labels = &container["Labels"];
     let is_of_compose = labels[CONFIG_HASH_LABEL].is_string() && labels[TASK_LABEL].is_null();
@@ -99,7 +98,7 @@ fn source_of(mount: &Value) -> Option<(Kind, &str)> {
     }
 
     let volume = text(&mount["Name"]);
-    is_generated_name(volume).then_some((Kind::Volume, volume))
+    (!volume.is_empty()).then_some((Kind::Volume, volume))
 }
 
 #[cfg(test)]
@@ -121,15 +120,20 @@ mod tests {
             "Mounts": [
                 {"Name": "a".repeat(64), "Destination": "/data", "RW": true},
                 {"Name": "shop_logs", "Destination": "/logs", "RW": true},
+                {"Name": "shop_html", "Destination": "/html", "RW": false},
+                {"Type": "tmpfs", "Destination": "/cache", "RW": true},
             ],
         })
     }
 
     #[test]
-    fn only_anonymous_volumes_of_the_project_are_found() {
+    fn only_writable_volumes_of_the_project_are_found() {
         let places = of_container(&container(), "shop");
 
-        assert_eq!(Vec::from_iter(places.iter().map(|place| place.target.as_str())), ["/data"]);
+        assert_eq!(
+            Vec::from_iter(places.iter().map(|place| place.target.as_str())),
+            ["/data", "/logs"]
+        );
         assert!(of_container(&container(), "blog").is_empty());
     }
 

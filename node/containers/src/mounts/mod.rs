@@ -3,7 +3,6 @@
 pub(crate) mod api_socket;
 pub(crate) mod awaited_paths;
 pub(crate) mod cdi;
-pub(crate) mod compose_named_volumes;
 pub(crate) mod compose_volumes;
 pub(crate) mod devices;
 pub(crate) mod folder_places;

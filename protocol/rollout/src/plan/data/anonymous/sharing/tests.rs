@@ -1,3 +1,5 @@
+//! Tests which volumes a service gets through `volumes_from`.
+
 use std::collections::BTreeMap;
 
 use protocol::{
