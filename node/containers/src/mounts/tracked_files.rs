@@ -3,13 +3,19 @@
 use std::{
     env,
     ffi::{OsStr, OsString},
-    os::unix::{ffi::OsStrExt, fs::MetadataExt},
+    fs::{self, Permissions},
+    io,
+    os::unix::{
+        ffi::OsStrExt,
+        fs::{MetadataExt, PermissionsExt},
+    },
     path::Path,
     process::Stdio,
     time::Duration,
 };
 
 use protocol::project_path::may_be_data;
+use tempfile::TempDir;
 use tokio::{process::Command, time::timeout};
 
 /// How long Git has to answer.
@@ -31,7 +37,7 @@ pub(crate) async fn find(path: &Path) -> TrackedFiles {
     };
     let inner = path.strip_prefix(repository).unwrap_or(path);
 
-    match list_files(repository, inner, &[]).await {
+    match list_files(repository, inner, &[], None).await {
         Some(listing) => classify(&listing, inner),
         None => TrackedFiles::Unknown,
     }
@@ -45,7 +51,10 @@ pub(crate) async fn is_all_tracked(path: &Path, project: &Path) -> bool {
     let inner = path.strip_prefix(repository).unwrap_or(path);
 
     let flags = ["-v", "--stage", "--modified", "--others", "--directory", "--no-empty-directory"];
-    let Some(listing) = list_files(repository, inner, &flags).await else { return false };
+    let Ok(blank) = blank_git_folder() else { return false };
+    let Some(listing) = list_files(repository, inner, &flags, Some(blank.path())).await else {
+        return false;
+    };
 
     // Any other tag is that of a changed, untracked or unwatched file. Git does not look into a submodule.
     let is_unchanged = |line: &[u8]| line.starts_with(b"H ") && !line.starts_with(b"H 160000");
@@ -53,18 +62,43 @@ pub(crate) async fn is_all_tracked(path: &Path, project: &Path) -> bool {
     !listing.is_empty() && lines.all(is_unchanged)
 }
 
+/// Returns a stand-in for `.git` that has no settings. To compare a file, Git would run the filters that the real one names,
+/// and a container that mounts the project folder can write those.
+fn blank_git_folder() -> io::Result<TempDir> {
+    let blank = TempDir::new()?;
+    fs::create_dir(blank.path().join("objects"))?;
+    fs::create_dir(blank.path().join("refs"))?;
+    fs::write(blank.path().join("HEAD"), "ref: refs/heads/main\n")?;
+
+    // Git runs as another user.
+    for name in ["", "objects", "refs", "HEAD"] {
+        fs::set_permissions(blank.path().join(name), Permissions::from_mode(0o755))?;
+    }
+    Ok(blank)
+}
+
 fn repository_of(path: &Path) -> Option<&Path> {
     path.ancestors().find(|folder| folder.join(".git").exists())
 }
 
-/// Returns what `git ls-files` lists within `inner`. Each entry is followed by a zero byte.
-async fn list_files(repository: &Path, inner: &Path, flags: &[&str]) -> Option<Vec<u8>> {
+/// Returns what `git ls-files` lists within `inner`. Each entry is followed by a zero byte. With `git_folder`, Git takes only
+/// the index from the repository.
+async fn list_files(
+    repository: &Path,
+    inner: &Path,
+    flags: &[&str],
+    git_folder: Option<&Path>,
+) -> Option<Vec<u8>> {
     let owner = repository.join(".git").symlink_metadata().ok()?;
 
     // The settings of a repository can name programs, so Git gets only the rights of its owner.
     let mut git = Command::new("git");
     git.uid(owner.uid()).gid(owner.gid());
     git.env_clear().envs(env::var_os("PATH").map(|folders| ("PATH", folders)));
+    if let Some(git_folder) = git_folder {
+        git.env("GIT_DIR", git_folder).env("GIT_WORK_TREE", repository);
+        git.env("GIT_INDEX_FILE", repository.join(".git/index"));
+    }
     git.args(["--literal-pathspecs", "-c", "core.fsmonitor=", "ls-files", "-z"]);
     git.args(flags).arg("--").arg(Path::new(".").join(inner));
     git.current_dir(repository).stdin(Stdio::null()).kill_on_drop(true);
@@ -92,6 +126,19 @@ fn classify(listing: &[u8], inner: &Path) -> TrackedFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn comparison_runs_no_filter_of_the_repository() {
+        let project = TempDir::new().unwrap();
+        let page = project.path().join("page");
+        let script = "git init && echo old >page && git add page && touch -d 2020-01-01 page && \
+                      echo '* filter=x' >.git/info/attributes && git config filter.x.clean 'touch ran; cat'";
+        let prepared = Command::new("sh").args(["-c", script]).current_dir(&project).output().await;
+        assert!(prepared.unwrap().status.success());
+
+        assert!(is_all_tracked(&page, project.path()).await);
+        assert!(!project.path().join("ran").exists());
+    }
 
     #[test]
     fn only_files_like_gitkeep_directly_in_the_folder_are_placeholders() {
