@@ -195,16 +195,13 @@ impl JournalFolder {
     }
 }
 
-/// Returns the ending, the path and the attributes of each journal with content that lies beside a file.
-pub(super) fn journals_beside(
-    file: &Path,
-) -> impl Iterator<Item = (&'static str, PathBuf, fs::Metadata)> {
+/// Returns the attributes of each journal with content that lies beside a file.
+pub(super) fn journals_beside(file: &Path) -> impl Iterator<Item = fs::Metadata> {
     JOURNAL_ENDINGS.into_iter().filter_map(move |ending| {
         let mut path = file.as_os_str().to_owned();
         path.push(ending);
 
-        let metadata = fs::symlink_metadata(&path).ok()?;
-        (metadata.is_file() && metadata.len() > 0).then(|| (ending, path.into(), metadata))
+        fs::symlink_metadata(&path).ok().filter(|journal| journal.is_file() && journal.len() > 0)
     })
 }
 

@@ -70,10 +70,6 @@ impl JournaledFile {
         Some(found)
     }
 
-    pub(crate) fn path(&self) -> &Path {
-        &self.file
-    }
-
     pub(crate) fn journal_folder(&self) -> &JournalFolder {
         &self.folder
     }
@@ -98,29 +94,9 @@ impl JournaledFile {
         Ok(())
     }
 
-    /// Moves the journals beside the file into the store, where a container has left them that ran until `last_use`. Those
-    /// stay that would damage the file, because it has changed without them since. Blocks.
-    pub(crate) fn take_journals_beside(&self, last_use: SystemTime) -> io::Result<()> {
-        let modified = self.modified()?;
-
-        for (ending, path, metadata) in journals_beside(&self.file) {
-            if modified > last_use.max(metadata.modified()?) {
-                tracing::warn!(journal = %path.display(), "journal is older than its file, left out");
-                continue;
-            }
-
-            let attributes = JournalAttributes::of(&metadata, modified);
-            let mut journal = open_without_link(&path)?;
-            self.folder.write(&self.folder.journal_path(ending), &mut journal, &attributes)?;
-            self.record_base(modified)?;
-            fs::remove_file(path)?;
-        }
-        Ok(())
-    }
-
     /// Whether a program has written a journal beside the file since the last one was saved.
     pub(crate) fn has_newer_journal_beside(&self) -> bool {
-        let mut times = journals_beside(&self.file).flat_map(|(.., metadata)| metadata.modified());
+        let mut times = journals_beside(&self.file).flat_map(|journal| journal.modified());
         times.any(|written| !self.has_journal_saved_after(written))
     }
 

@@ -80,6 +80,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
+    use crate::mounts::journal_folder::JournalAttributes;
 
     /// A project folder with the empty folder `data/main`, and the file `db`, whose journal is saved.
     struct Project {
@@ -92,10 +93,15 @@ mod tests {
             let project = Self { folder: TempDir::new().unwrap(), store: TempDir::new().unwrap() };
             fs::create_dir_all(project.path("data/main")).unwrap();
             fs::write(project.path("db"), "tables").unwrap();
-            fs::write(project.path("db-wal"), "rows").unwrap();
 
             let file = JournaledFile::on_node(&project.path("db"), project.store.path()).unwrap();
-            file.take_journals_beside(std::time::UNIX_EPOCH).unwrap();
+            let modified = file.modified().unwrap();
+            let attributes =
+                JournalAttributes::of(&fs::metadata(project.path("db")).unwrap(), modified);
+
+            let journals = file.journal_folder();
+            journals.write(&journals.journal_path("-wal"), &mut &b"rows"[..], &attributes).unwrap();
+            file.record_base(modified).unwrap();
             project
         }
 
@@ -139,21 +145,5 @@ mod tests {
         fs::copy(project.path("db"), project.path("data/main/db")).unwrap();
 
         assert_eq!(project.found_in("data"), Some(project.path("data/main/db")));
-    }
-
-    #[test]
-    fn journal_stays_beside_a_file_that_has_changed_without_it() {
-        let project = Project::new();
-        let journal = fs::File::create(project.path("db-journal")).unwrap();
-        journal.set_len(1).unwrap();
-        journal.set_modified(std::time::UNIX_EPOCH).unwrap();
-        let file = JournaledFile::on_node(&project.path("db"), project.store.path()).unwrap();
-
-        file.take_journals_beside(std::time::UNIX_EPOCH).unwrap();
-        assert!(project.path("db-journal").exists());
-
-        // A database writes to its file after its rollback journal.
-        file.take_journals_beside(file.modified().unwrap()).unwrap();
-        assert!(!project.path("db-journal").exists());
     }
 }

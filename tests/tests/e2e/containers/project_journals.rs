@@ -127,7 +127,7 @@ fn task_shows_why_its_journal_is_not_saved() {
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
-fn journal_follows_its_file_into_a_mounted_folder_and_back() {
+fn journal_follows_its_file_into_a_mounted_folder() {
     let machine = Machine::start();
     machine.write("d/db", "tables");
     machine.write_services("web: {<<: *quick, volumes: [./d/db:/app/db]}");
@@ -141,11 +141,20 @@ fn journal_follows_its_file_into_a_mounted_folder_and_back() {
     machine.shell("web", "printf ,more >>/app/db-wal");
     machine.run("up --force-recreate");
     assert_eq!(journal_in_container(&machine), "rows,more 7:8");
+}
 
-    machine.write_services("web: {<<: *quick, volumes: [./d/db:/app/db]}");
-    machine.run("up --leave-data web");
-    assert_eq!(journal_in_container(&machine), "rows,more 7:8");
-    assert!(!machine.folder.path().join("d/db-wal").exists());
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn run_that_mounts_one_file_leaves_the_journal_of_its_service() {
+    let machine = Machine::start();
+    machine.write("d/db", "tables");
+    machine.write_services("web: {<<: *quick, volumes: [./d:/app]}");
+    machine.run("up");
+    machine.shell("web", "printf rows >/app/db-wal; chown 7:8 /app/db-wal");
+
+    machine.run("run --rm -v ./d/db:/db web true");
+
+    assert_eq!(journal_in_container(&machine), "rows 7:8");
 }
 
 #[test]

@@ -20,8 +20,6 @@ impl TaskContainer {
         container_id: &str,
     ) -> Result<(), ExecutorError> {
         let singles = self.single_files().await?;
-        self.take_journals_from_folders(&singles).await?;
-
         for single in &singles {
             self.deliver_journals_of(container_id, single).await?;
         }

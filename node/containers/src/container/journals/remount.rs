@@ -1,13 +1,10 @@
-//! Lets journals follow a file that a service begins or ceases to mount singly.
+//! Lets journals follow a file that a service ceases to mount singly. A journal that lies beside its file always stays there,
+//! because a program with the folder may be writing to it.
 //!
 //! Only the places of the service's own last task count. The journal of another service must stay where that service expects it.
 
-use std::{
-    path::{Path, PathBuf},
-    time::{Duration, UNIX_EPOCH},
-};
+use std::path::{Path, PathBuf};
 
-use actors_agent::agent::traits::ExecutorError;
 use protocol::{
     compose_container::PROJECT_LABEL,
     image_volume::VolumeOwner,
@@ -24,28 +21,6 @@ use crate::{
 };
 
 impl TaskContainer {
-    /// Saves the journals that lie beside the files which the service has so far reached through their folder.
-    pub(super) async fn take_journals_from_folders(
-        &self,
-        files: &[SingleFile],
-    ) -> Result<(), ExecutorError> {
-        let last_places = self.last_paths_of_service();
-
-        for SingleFile { file, target } in files {
-            let Some(folder) = folder_with_journals(file.path(), &last_places) else { continue };
-
-            // The note has whole seconds.
-            let last_use = Duration::from_secs(folder.last_use_unix_seconds.unsigned_abs() + 1);
-            let file = file.clone();
-            let taken = spawn_blocking(move || file.take_journals_beside(UNIX_EPOCH + last_use));
-
-            taken.await.unwrap_or_else(|panic| Err(panic.into())).map_err(|error| {
-                ExecutorError::Temporary(format!("cannot save the journal of {target}: {error}"))
-            })?;
-        }
-        Ok(())
-    }
-
     /// Returns the files with saved journals that the service has so far mounted singly, and whose journals now belong into
     /// a mounted folder. `singles` are the files that it still mounts singly.
     pub(super) async fn files_in_folders(&self, singles: &[SingleFile]) -> Vec<SingleFile> {
@@ -90,18 +65,6 @@ impl TaskContainer {
     }
 }
 
-/// Returns the folder among the places of a task through which that task has written journals beside a file.
-fn folder_with_journals<'p>(file: &Path, places: &'p [UsedPlace]) -> Option<&'p UsedPlace> {
-    let own_mount = places.iter().find(|place| Path::new(&place.location) == file);
-
-    places.iter().filter(|place| Path::new(&place.location) != file).find(|folder| {
-        let Ok(inner) = file.strip_prefix(&folder.location) else { return false };
-        let seen_at = Path::new(&folder.target).join(inner);
-
-        own_mount.is_none_or(|mount| Path::new(&mount.target) == seen_at)
-    })
-}
-
 /// Returns a file with its path in the container, if its journals would lie in a mount that keeps them. Blocks.
 fn find(former: &FormerFile, spec: &TaskSpec) -> Option<SingleFile> {
     let keeps_files =
@@ -118,27 +81,4 @@ fn find(former: &FormerFile, spec: &TaskSpec) -> Option<SingleFile> {
         (is_visible && has_folder)
             .then(|| SingleFile { file, target: target.display().to_string() })
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use protocol::swarm::data_use::Kind;
-
-    use super::*;
-
-    #[test]
-    fn journals_lie_beside_a_file_only_if_the_task_has_opened_it_in_its_folder() {
-        let has_journals_beside = |mounts: &[(&str, &str)]| {
-            let place =
-                |(source, target): &(&str, &str)| UsedPlace::at(Kind::NodePath, target, source);
-            let places = Vec::from_iter(mounts.iter().map(place));
-            folder_with_journals(Path::new("/shop/db"), &places).is_some()
-        };
-
-        assert!(has_journals_beside(&[("/shop", "/app")]));
-        assert!(has_journals_beside(&[("/shop", "/app"), ("/shop/db", "/app/db")]));
-        assert!(!has_journals_beside(&[("/shop", "/source"), ("/shop/db", "/app/db")]));
-        assert!(!has_journals_beside(&[("/shop/db", "/app/db")]));
-        assert!(!has_journals_beside(&[("/blog", "/app")]));
-    }
 }
