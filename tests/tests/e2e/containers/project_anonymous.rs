@@ -125,6 +125,22 @@ fn replicas_keep_the_volumes_of_their_image_if_only_their_service_is_removed() {
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn replica_keeps_the_volume_of_its_image_if_that_of_another_is_deleted() {
+    let machine = machine_with_database();
+    machine.write_services(&format!("web: {{{QUICK}, image: database, scale: 2}}"));
+    machine.run("up");
+    shell_in_replicas(&machine, "printf a >/state/rows");
+    machine.run("down");
+
+    let second = machine.engine.docker("volume ls --quiet --filter name=shop_web.2.");
+    eventually("a deleted volume", || machine.try_run(&format!("volume rm {second} --node m1")));
+    machine.run("up");
+
+    assert_eq!(shell_in_replicas(&machine, "cat /state/rows 2>/dev/null; true"), ["", "a"]);
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn replicas_that_were_removed_as_orphans_return_to_the_volumes_of_their_image() {
     let machine = machine_with_database();
     let other = format!("db: {{{QUICK}}}");

@@ -190,7 +190,9 @@ pub fn note_deleted_volume(tx: &mut Transaction, volume: &str) -> Result<(), sto
     let projects = tx.project_names().into_iter().filter(is_concerned);
     for project in Vec::from_iter(projects.take(SHARERS_MAX).map(str::to_owned)) {
         let mut record = tx.project_data(&project).unwrap_or_default();
-        record.reserved_service_ids.retain(|_, id| !is_named_after(id));
+        if let Some(owner) = owner {
+            release_slot(&mut record, owner);
+        }
         tx.put_project_data(&project, Some(&record))?;
 
         if is_removed(tx, &project) {
@@ -198,6 +200,22 @@ pub fn note_deleted_volume(tx: &mut Transaction, volume: &str) -> Result<(), sto
         }
     }
     Ok(())
+}
+
+/// Forgets the slot of a deleted volume. A removed service keeps its ID while other slots have volumes that are named after it.
+fn release_slot(record: &mut ProjectData, owner: VolumeOwner<'_>) {
+    let mut reservations = record.reserved_service_ids.iter();
+    let Some((service, _)) = reservations.find(|(_, id)| *id == owner.service_id) else { return };
+    let service = service.clone();
+
+    if let Some(slots) = record.slot_nodes.get_mut(&service) {
+        slots.node_ids.remove(&owner.slot);
+        if !slots.node_ids.is_empty() {
+            return;
+        }
+    }
+    record.slot_nodes.remove(&service);
+    record.reserved_service_ids.remove(&service);
 }
 
 fn is_removed(view: &View, project: &str) -> bool {
