@@ -1,10 +1,14 @@
 //! Decides whether a new task of a project takes over the container of an earlier task in its slot, as after `stop`,
 //! `restart` or a backup (`docs/internals/design/lasting-containers.md#takeovers`).
 
+use std::sync::Arc;
+
 use actors_state::store::View;
 use protocol::{
     docker_api::SocketRole,
-    objects::{Service, Task, TaskState},
+    id::TaskId,
+    objects::{Node, Service, Task, TaskState},
+    release::{NodeProgram, ReleaseAge},
     wire::{ContainerSpec, TaskSpec},
 };
 use rollout::{NAMESPACE_LABEL, payload::versions::without_number};
@@ -15,9 +19,20 @@ use crate::bindings::{VolumeUser, copies, pinned::pinned_service, record};
 pub fn has_container(task: &Task) -> bool {
     let container = task.status.container.as_ref();
 
-    task.is_of_project()
-        && task.job_iteration.is_none()
-        && container.is_some_and(|container| !container.container_id.is_empty())
+    task.is_of_project() && container.is_some_and(|container| !container.container_id.is_empty())
+}
+
+/// Whether the tasks of a service pass their containers on. Under Compose too, each run and each hook gets a new one.
+fn passes_containers_on(service: &Service) -> bool {
+    service.runs().is_none() && service.spec.hook_owner().is_none()
+}
+
+/// Returns the [`predecessor`] of the task of a job. Any other task learns of it from its permit.
+pub fn job_predecessor(view: &View, task: &Task) -> Option<TaskId> {
+    if task.job_iteration.is_none() || !task.is_of_project() {
+        return None;
+    }
+    predecessor(view, task).map(|earlier| earlier.id.clone())
 }
 
 /// Returns the task whose container a task takes over when it starts. `None` if it gets a new container.
@@ -25,7 +40,7 @@ pub fn predecessor<'v>(view: &'v View, task: &Task) -> Option<&'v Task> {
     if task.status.state > TaskState::STARTING {
         return None;
     }
-    let service = view.service(&task.service_id)?;
+    let service = view.service(&task.service_id).filter(|service| passes_containers_on(service))?;
     let earlier = last_with_container(view, task)?;
 
     let is_taken_for_damaged = injected_bug!(CrashingContainerReplaced)
@@ -35,9 +50,21 @@ pub fn predecessor<'v>(view: &'v View, task: &Task) -> Option<&'v Task> {
         && !task.spec.container().is_some_and(names_its_task)
         && !is_forced_to_change(view, service, earlier, task)
         && !runs_beside(service, earlier, task)
+        && !may_be_damaged_unnoticed(view, earlier, task)
         && !is_taken_for_damaged
         && !has_new_data(view, earlier, task);
     is_kept.then_some(earlier)
+}
+
+/// Returns the ended task whose container a pending task can take over, provided that it gets the same node.
+pub(crate) fn with_waiting_container<'v>(view: &'v View, task: &Task) -> Option<&'v Task> {
+    if !task.is_of_project() || !task.has_slot() {
+        return None;
+    }
+    let earlier = last_with_container(view, task)?;
+
+    let has_ended = earlier.status.state > TaskState::RUNNING;
+    (has_ended && awaits_takeover(view, earlier)).then_some(earlier)
 }
 
 /// Whether the container of an ended task is the one that the next start of its slot would use, if nothing changes.
@@ -48,7 +75,8 @@ pub fn awaits_takeover(view: &View, ended: &Task) -> bool {
         other.created_index > ended.created_index && is_in_place(other) && has_container(other)
     });
 
-    let next_spec = view.service(&ended.service_id).and_then(|service| service.task_spec());
+    let service = view.service(&ended.service_id).filter(|service| passes_containers_on(service));
+    let next_spec = service.and_then(|service| service.task_spec());
     let keeps_settings = next_spec.is_some_and(|next| has_same_settings(next, &ended.spec));
     let is_always_new = ended
         .spec
@@ -169,6 +197,18 @@ fn runs_beside(service: &Service, earlier: &Task, task: &Task) -> bool {
     is_earlier_wanted && (may_start || service.spec.has_overlapping_tasks())
 }
 
+/// Whether the restart policy replaces a failed task on a node of the previous release, which would take over even a
+/// damaged container again and again.
+fn may_be_damaged_unnoticed(view: &View, earlier: &Task, task: &Task) -> bool {
+    let has_failed = [TaskState::FAILED, TaskState::REJECTED].contains(&earlier.status.state);
+    let is_requested =
+        earlier.is_stopped_with_service() || earlier.spec.force_update != task.spec.force_update;
+    let is_previous =
+        |node: &Arc<Node>| node.program() == NodeProgram::Swarmd(ReleaseAge::Previous);
+
+    has_failed && !is_requested && view.node(&task.node_id).is_some_and(is_previous)
+}
+
 /// Whether an import, a restore or a move has replaced data of a task since the earlier one began. A journal in the old
 /// container would damage the new data.
 fn has_new_data(view: &View, earlier: &Task, task: &Task) -> bool {
@@ -188,8 +228,6 @@ fn has_new_data(view: &View, earlier: &Task, task: &Task) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use actors_state::store::Transaction;
     use prost_types::Timestamp;
     use protocol::{

@@ -233,6 +233,7 @@ pub(super) fn task() -> impl Strategy<Value = wire::Task> {
             kept_volumes: None,
             provenance: None,
             linked_sources: Default::default(),
+            job_predecessor_id: String::new(),
             copy_checks: Vec::new(),
         })
 }

@@ -317,6 +317,7 @@ impl From<&Task> for wire::Task {
             kept_volumes: None,
             provenance: None,
             linked_sources: Default::default(),
+            job_predecessor_id: String::new(),
             update_iteration: task.update_iteration,
             first_attempt: task.first_attempt,
             created_index: task.created_index,

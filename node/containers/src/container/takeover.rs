@@ -1,4 +1,4 @@
-//! Lets a task take over the stopped container of its predecessor, which the leader names in the task's permit.
+//! Lets a task take over the stopped container of its predecessor, which the leader names in the task's assignment.
 //!
 //! The predecessor may run until the task starts. So the preparation does nothing, and the start either takes the
 //! container over or creates a new one.
@@ -23,6 +23,8 @@ pub(super) struct Handover {
     predecessor: RefCell<Option<String>>,
     /// Whether the task ends with its whole service, whose next start takes the container over.
     is_service_stopped: Cell<bool>,
+    /// Whether any assignment has named a predecessor. The task may then reach its start without a container.
+    was_offered: Cell<bool>,
 }
 
 impl Handover {
@@ -33,9 +35,17 @@ impl Handover {
     }
 
     pub(super) fn update(&self, task: &wire::Task) {
-        let named = task.restart_permit.as_ref().map(|permit| permit.takes_over_task_id.clone());
+        let named = match &task.restart_permit {
+            Some(permit) => &permit.takes_over_task_id,
+            None => &task.job_predecessor_id,
+        };
 
-        self.predecessor.replace(named.filter(|id| !id.is_empty()));
+        if named.is_empty() {
+            self.predecessor.take();
+        } else {
+            self.predecessor.replace(Some(named.clone()));
+            self.was_offered.set(true);
+        }
         self.is_service_stopped.set(task.is_stopped_with_service());
     }
 
@@ -64,7 +74,8 @@ impl TaskContainer {
     pub(super) async fn acquire_container(&self) -> Result<ObservedContainer, ExecutorError> {
         let has_had_container =
             self.observation.last.borrow().is_some() || self.node.takeovers.contains(&self.task.id);
-        if !self.runs.has_permit.get() || has_had_container {
+        let may_lack_container = self.runs.has_permit.get() || self.handover.was_offered.get();
+        if !may_lack_container || has_had_container {
             return Err(destroyed());
         }
 

@@ -55,7 +55,7 @@ fn mistyped_tag_and_its_correction_keep_the_task(machine: &Machine) {
 }
 
 fn ended_replica_replaces_only_itself(machine: &Machine) {
-    let command = "sh -c 'until busybox test -e /end; do sleep 1; done; exit 1'";
+    let command = "sh -c 'until busybox test -e /end; do sleep 1; done; rm /end; exit 1'";
     let keys = "restart: 'no', deploy: {replicas: 2}";
     machine.write_services(&format!("web: {{<<: *quick, command: {command}, {keys}}}"));
     machine.run("up");

@@ -93,3 +93,22 @@ fn own_files_outlast_a_start_that_finds_its_port_taken() {
 
     assert!(has_note(&machine));
 }
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn one_shot_service_keeps_its_own_files_unless_a_new_container_is_forced() {
+    let machine = Machine::start();
+    machine.write_services(
+        &format!("seed: {{image: '{IMAGE}', volumes: ['data:/d'], command: sh -c 'echo ran >>/note; cat /note >/d/runs'}}, \
+         web: {{<<: *quick, volumes: ['data:/d'], depends_on: {{seed: {{condition: service_completed_successfully}}}}}}"),
+    );
+    let runs_in_container = || machine.shell("web", "cat /d/runs").matches("ran").count();
+
+    machine.run("up");
+    machine.run("up");
+    machine.run("up");
+    assert_eq!(runs_in_container(), 3);
+
+    machine.run("up --force-recreate");
+    assert_eq!(runs_in_container(), 1);
+}

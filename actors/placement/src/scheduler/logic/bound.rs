@@ -31,7 +31,9 @@ use crate::{
         Claim, VolumeHome, VolumeUser, claim, copies, has_data_on, has_image_volumes,
         image_volumes, shared_constraints, unbound,
     },
-    group, singleton,
+    group,
+    kept_container::with_waiting_container,
+    singleton,
     spec::satisfies_constraints,
     succession,
 };
@@ -108,7 +110,7 @@ impl SchedulerState {
             Claim::Prefer(homes) => homes,
         };
 
-        let last_node: Option<DataNode<'_>> = self.node_of_image_volumes(task);
+        let last_node: Option<DataNode<'_>> = self.node_of_unbound_data(task);
         for node in preferred.iter().map(DataNode::of).chain(last_node) {
             let failed = match self.try_node(kind, &node.id) {
                 Ok(chosen) => return BoundPlacement::Assign(chosen),
@@ -174,17 +176,17 @@ impl SchedulerState {
         reason.map_or(BoundPlacement::WaitSilently, BoundPlacement::Wait)
     }
 
-    /// Returns the node on which the task's slot last ran, if the task reuses the volumes that its
+    /// Returns the node on which the task's slot last ran, if the task reuses its container, or the volumes that its
     /// image declares with `VOLUME`. This serves the slots that are not bound to such volumes: those of
     /// several replicas, and those on nodes that do not report them.
-    fn node_of_image_volumes(&self, task: &Task) -> Option<DataNode<'static>> {
-        if !image_volumes::may_inherit(&self.view, task) {
-            return None;
-        }
-
-        let in_slot = self.view.tasks_in_slot(&task.service_id, task.slot);
-        let have_run = in_slot.filter(|earlier| earlier.running_since != 0);
-        let last = have_run.max_by_key(|earlier| earlier.created_index);
+    fn node_of_unbound_data(&self, task: &Task) -> Option<DataNode<'static>> {
+        let last = if image_volumes::may_inherit(&self.view, task) {
+            let in_slot = self.view.tasks_in_slot(&task.service_id, task.slot);
+            let have_run = in_slot.filter(|earlier| earlier.running_since != 0);
+            have_run.max_by_key(|earlier| earlier.created_index).map(Arc::as_ref)
+        } else {
+            Some(with_waiting_container(&self.view, task)?)
+        };
         let id = match last {
             Some(last) => last.node_id.clone(),
             // `stop` and `down` delete the tasks.
@@ -230,8 +232,7 @@ impl SchedulerState {
     fn fits_soon(&self, task: &Task, node_id: &NodeId, failed: Filter, steps: &mut usize) -> bool {
         let Some(node) = self.view.node(node_id) else { return false };
         if failed == Filter::Ready {
-            return node.status.state() != State::Down
-                && node.spec.availability() == Availability::Active;
+            return is_in_service(node);
         }
 
         let occupants = || self.view.tasks_on_node(node_id).filter(|other| counts(other));
@@ -296,7 +297,10 @@ impl SchedulerState {
 
         let untried = self.untried_node(task, candidates, kind);
         let placement = match untried.or_else(|| self.node_for_new_data(task, candidates, kind)) {
-            Some(chosen) => BoundPlacement::Assign(chosen),
+            Some(chosen) => match self.node_of_sharers(task, &chosen) {
+                Some(node) => BoundPlacement::Wait(describe_wait_for_sharers(&self.view, node)),
+                None => BoundPlacement::Assign(chosen),
+            },
             None => {
                 let reason = Reason::new(&candidates.failed(), &kind.requirements.image);
                 // A reason that the task's status already gives is not written again.
@@ -312,6 +316,26 @@ impl SchedulerState {
         let is_due = false;
         self.queue.put_back(kind.clone(), class_queue, is_due);
         placement
+    }
+
+    /// Returns a node for which a task of a project waits, because on the `chosen` one it would create a volume that
+    /// another service could never reach.
+    fn node_of_sharers(&self, task: &Task, chosen: &ChosenNode) -> Option<&Node> {
+        if !task.is_of_project() || !VolumeUser::of(&self.view, task)?.is_required {
+            return None;
+        }
+
+        let constraints = self.constraints_of_sharers(task);
+        let suits_sharers =
+            |node: &Node| constraints.iter().all(|constraint| constraint.matches(node));
+        if suits_sharers(&self.nodes.at(chosen.index)?.node) {
+            return None;
+        }
+
+        let mut nodes = self.nodes.all().map(|info| &*info.node);
+        nodes.find(|node| {
+            is_in_service(node) && suits_sharers(node) && satisfies_constraints(&task.spec, node)
+        })
     }
 
     /// Returns the best candidate on which a task can create its volumes.
@@ -393,8 +417,7 @@ impl SchedulerState {
     }
 
     /// Returns the constraints of the services with which a task shares its local volumes. These services
-    /// must later run where the task creates the data. Invalid constraints yield none, because the result is
-    /// only a preference.
+    /// must later run where the task creates the data. Invalid constraints yield none.
     fn constraints_of_sharers(&self, task: &Task) -> Vec<Constraint> {
         let Some(user) = VolumeUser::of(&self.view, task) else { return Vec::new() };
         Constraint::parse_all(&shared_constraints(&self.view, &user)).unwrap_or_default()
@@ -417,6 +440,20 @@ impl SchedulerState {
         })?;
         Some(ChosenNode { index, volumes: volumes.into() })
     }
+}
+
+/// Whether a node takes tasks, or will once it has reconnected.
+fn is_in_service(node: &Node) -> bool {
+    node.status.state() != State::Down && node.spec.availability() == Availability::Active
+}
+
+fn describe_wait_for_sharers(view: &View, node: &Node) -> Sentence {
+    let name = view.node_name(node.id.as_str());
+
+    format!(
+        "waiting until {name} can run the task, because other services need its new volume there"
+    )
+    .into()
 }
 
 /// Says why a node fails [`Filter::Ready`], as the end of a sentence about the node.

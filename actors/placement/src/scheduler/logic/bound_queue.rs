@@ -16,15 +16,17 @@ use protocol::{id::TaskId, objects::Task, reason::Sentence};
 use crate::{
     bindings::{image_volumes, lost_switches},
     group,
+    kept_container::with_waiting_container,
 };
 
 /// Whether a pending task belongs in the [`BoundQueue`], because its slot decides where or when it can run. A
 /// singleton waits for the slot's previous task, and a member of a group avoids the other members.
-/// The others return to the slot's data, which is in local
-/// volumes or in volumes that the image declares.
+/// The others return to the slot's data, which is in local volumes, in volumes that the image declares, or in a
+/// stopped container.
 pub(super) fn is_placed_alone(view: &View, task: &Task) -> bool {
     is_always_placed_alone(task)
         || image_volumes::may_inherit(view, task)
+        || with_waiting_container(view, task).is_some()
         || awaits_newer_data(view, task)
 }
 

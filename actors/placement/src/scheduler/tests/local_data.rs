@@ -1,10 +1,13 @@
-//! Tasks go to data that no binding records: the volumes of a replica's image, and those of a global service.
+//! Tasks go to data that no binding records: the volumes of a replica's image, those of a global service, and a stopped
+//! container.
 
 use protocol::{
     compose_project::keep_image_volumes,
     objects::Service,
     restore::INDEX_GAP,
-    swarm::{DataUse, ProjectData, ReportedImage, RestoredFolders, ServiceImages, VolumeRecord},
+    swarm::{
+        DataUse, ProjectData, ReportedImage, RestoredFolders, ServiceImages, Sticky, VolumeRecord,
+    },
     wire::service_spec::Mode,
 };
 
@@ -94,6 +97,58 @@ fn replica_leaves_a_remembered_node_that_is_down_or_drained() {
 
     assert_eq!(decision_for_replica(down), "t@a");
     assert_eq!(decision_for_replica(drained), "t@a");
+}
+
+#[test]
+fn one_shot_service_returns_to_the_node_of_its_container() {
+    let mut spec = spec("seed", Mode::ReplicatedJob(Default::default()));
+    spec.edit_facts(|facts| facts.project = "shop".into());
+    let service_facts = spec.blank_task().service_facts;
+    let seed = service(spec);
+    let pending = Task { service_facts, created_index: 2, ..first_task(&seed) };
+
+    let mut ended =
+        Task { id: "ended".into(), node_id: "b".into(), created_index: 1, ..pending.clone() };
+    let container = wire::ContainerStatus { container_id: "c1".into(), ..Default::default() };
+    ended.status.state = TaskState::COMPLETE;
+    ended.status.container = Some(Arc::new(container));
+
+    let mut objects = Vec::from([engine("a", idle), engine("b", idle)].map(Object::from));
+    objects.extend([Object::from(seed), ended.into(), pending.into()]);
+
+    assert_eq!(decision_with(objects, |_| {}), "t@b");
+}
+
+/// The decision about the first user of a volume that another service of its project needs on `b`. The node `a` has room.
+fn decision_for_first_sharer(change_b: impl FnOnce(&mut wire::Node)) -> String {
+    let mut spec = spec("reader", Mode::Replicated(wire::ReplicatedService { replicas: 1 }));
+    spec.edit_facts(|facts| facts.project = "shop".into());
+    spec.task.as_mut().unwrap().placement.get_or_insert_default().set_sticky(Sticky::Require);
+    spec.container_mut().unwrap().mounts.push(wire::Mount {
+        r#type: wire::mount::Type::Volume.into(),
+        source: "data".into(),
+        target: "/data".into(),
+        ..Default::default()
+    });
+    let service_facts = spec.blank_task().service_facts;
+    let reader = service(spec);
+    let task = Task { service_facts, ..first_task(&reader) };
+
+    let objects =
+        vec![engine("a", idle).into(), engine("b", change_b).into(), reader.into(), task.into()];
+    let constraints = vec!["node.id==b".to_owned()];
+    decision_with(objects, |tx| {
+        tx.put_state("data", &VolumeRecord { constraints, ..Default::default() }).unwrap();
+    })
+}
+
+#[test]
+fn new_volume_waits_for_the_node_that_its_other_users_need() {
+    assert_eq!(decision_for_first_sharer(idle), "t@b");
+    assert_eq!(decision_for_first_sharer(drained), "t@a");
+
+    let reason = decision_for_first_sharer(without_memory);
+    assert!(reason.contains("other services need its new volume there"), "{reason}");
 }
 
 /// The decision about a run of a global service whose volume `data` is on `b` and `c`. The node `a` has room, and `b` is

@@ -8,6 +8,7 @@ use std::{
 
 use actors_placement::{
     bindings::{copies, hook_volumes, image_volumes},
+    kept_container::job_predecessor,
     lasting,
     linked_sources::linked_sources,
     permit::permit,
@@ -197,6 +198,7 @@ struct TaskAdditions {
     kept_volumes: Option<KeptVolumes>,
     provenance: Option<Box<TaskProvenance>>,
     linked_sources: BTreeMap<String, String>,
+    job_predecessor: Option<TaskId>,
 }
 
 impl TaskAdditions {
@@ -210,6 +212,7 @@ impl TaskAdditions {
 
         if task.status.state <= TaskState::RUNNING {
             additions.permit = permit(view, task);
+            additions.job_predecessor = job_predecessor(view, task);
             additions.provenance = provenance(view, task).map(Box::new);
             additions.linked_sources = linked_sources(view, task);
             additions.compose_settings = service.spec.compose_settings();
@@ -285,14 +288,21 @@ fn has_same_spec(one: &Task, other: &Task) -> bool {
 
 /// Returns the assignment of a task. The checks of its local volumes are not stored with it, so they outdate no task.
 fn update(view: &View, task: &Task, additions: Option<&TaskAdditions>) -> wire::AssignmentChange {
-    let TaskAdditions { permit, compose_settings, kept_volumes, provenance, linked_sources } =
-        additions.cloned().unwrap_or_default();
+    let TaskAdditions {
+        permit,
+        compose_settings,
+        kept_volumes,
+        provenance,
+        linked_sources,
+        job_predecessor,
+    } = additions.cloned().unwrap_or_default();
     let mut assigned = wire::Task {
         copy_checks: copies::checks(view, task),
         restart_permit: permit.map(Box::new),
         kept_volumes: kept_volumes.map(Box::new),
         provenance,
         linked_sources,
+        job_predecessor_id: job_predecessor.map(|id| id.to_string()).unwrap_or_default(),
         ..task.into()
     };
     if let Some(settings) = compose_settings {
