@@ -96,11 +96,12 @@ mod tests {
 
             let file = JournaledFile::on_node(&project.path("db"), project.store.path()).unwrap();
             let modified = file.modified().unwrap();
-            let attributes =
-                JournalAttributes::of(&fs::metadata(project.path("db")).unwrap(), modified);
+            let mut journal = tempfile::tempfile().unwrap();
+            journal.set_len(4).unwrap();
+            let attributes = JournalAttributes::of(&journal.metadata().unwrap(), modified);
 
             let journals = file.journal_folder();
-            journals.write(&journals.journal_path("-wal"), &mut &b"rows"[..], &attributes).unwrap();
+            journals.write(&journals.journal_path("-wal"), &mut journal, &attributes).unwrap();
             file.record_base(modified).unwrap();
             project
         }
