@@ -23,14 +23,23 @@ pub(super) fn in_volume_of_project<'p>(
 }
 
 /// Whether a mount means the local files, although it lies inside the volume with `data`. That holds for a file such as a
-/// script, and for a new folder for results in the project folder.
-pub(super) fn means_local_files(mount: &Mount, data: &RecordedSource<'_>) -> bool {
+/// script, and for a writable folder in the project folder, which is the usual place for results. Only a node can write to
+/// its own folders, so on any other machine that folder must be a new one.
+pub(super) fn means_local_files(
+    mount: &Mount,
+    data: &RecordedSource<'_>,
+    is_on_node: bool,
+) -> bool {
     let path = Path::new(&mount.source);
     let is_inside = !data.inner.as_os_str().is_empty();
 
-    let has_settings = path.is_file() && is_settings_file(&mount.source, data.key);
-    let is_for_results = data.key == PROJECT_FOLDER && !mount.readonly && lacks_files(path);
-    is_inside && (has_settings || is_for_results)
+    if path.is_file() {
+        return is_inside && is_settings_file(&mount.source, data.key);
+    }
+
+    let is_for_results = data.key == PROJECT_FOLDER && !mount.readonly;
+    let is_new = is_inside && lacks_files(path);
+    is_for_results && (is_on_node || is_new)
 }
 
 #[cfg(test)]
@@ -41,6 +50,10 @@ mod tests {
 
     /// Whether a mount of `name` gets the volume of a project folder with some files and a link.
     fn gets_volume(name: &str, readonly: bool) -> bool {
+        gets_volume_from(name, readonly, false)
+    }
+
+    fn gets_volume_from(name: &str, readonly: bool, is_on_node: bool) -> bool {
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir(folder.path().join("up")).unwrap();
         for file in ["up/photo", "script.sh"] {
@@ -52,7 +65,7 @@ mod tests {
         let path = folder.path().join(name);
         let mount = Mount { source: path.display().to_string(), readonly, ..Default::default() };
         let data = in_volume_of_project(&path, folder.path(), &places);
-        data.is_some_and(|data| !means_local_files(&mount, &data))
+        data.is_some_and(|data| !means_local_files(&mount, &data, is_on_node))
     }
 
     #[test]
@@ -61,6 +74,14 @@ mod tests {
             assert!(gets_volume(name, true), "{name}");
         }
         assert!(gets_volume("up", false));
+    }
+
+    #[test]
+    fn results_stay_on_a_node_also_if_their_folder_has_earlier_ones() {
+        for name in ["", "up"] {
+            assert!(!gets_volume_from(name, false, true), "{name}");
+            assert!(gets_volume_from(name, true, true), "{name}");
+        }
     }
 
     #[test]

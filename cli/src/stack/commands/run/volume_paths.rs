@@ -264,7 +264,7 @@ fn data_elsewhere<'p>(
         .or_else(|| in_volume_of_project(path, folder, places))?;
 
     if data.place.is_volume() {
-        return (!means_local_files(mount, &data)).then_some(data);
+        return (!means_local_files(mount, &data, client.is_local())).then_some(data);
     }
 
     // The path is the same on the node of the data, so the run only has to go there.
