@@ -13,6 +13,7 @@ use protocol::{
     wire::Mount,
     writers::{is_named_like_configuration, is_named_like_state},
 };
+use rollout::plan::data::anonymous::compose::HIDDEN_ANONYMOUS_VOLUME;
 
 use crate::stack::options::DeployOptions;
 
@@ -20,7 +21,9 @@ use crate::stack::options::DeployOptions;
 pub(super) fn drop_renewed(places: &mut Vec<UsedPlace>, stack: &Stack, options: &DeployOptions) {
     let mut renewed = places.clone();
     renewed.retain(|place| {
-        is_generated_name(&place.location) && options.renewed.contains(&place.service)
+        let is_anonymous =
+            is_generated_name(&place.location) || place.location == HIDDEN_ANONYMOUS_VOLUME;
+        is_anonymous && options.renewed.contains(&place.service)
     });
 
     places.retain(|place| {

@@ -15,11 +15,13 @@ use futures_util::future::join;
 use protocol::random::os_random;
 use protocol::{
     finding::{Finding, FindingCode},
+    image_volume::is_generated_name,
     swarm::{
         NodeAnswers, Preparation, PrepareRequest, UsedPlace, missing_paths::Nodes,
         node_answers::Content,
     },
 };
+use rollout::plan::data::anonymous::compose::HIDDEN_ANONYMOUS_VOLUME;
 use tonic::Status;
 
 use super::{
@@ -152,7 +154,9 @@ fn hide_unknown_names(places: &mut [UsedPlace], request: &PrepareRequest) {
 
     for place in places {
         if place.is_path() || !known.contains(place.location.as_str()) {
-            "(name hidden)".clone_into(&mut place.location);
+            let is_anonymous = is_generated_name(&place.location);
+            let stand_in = if is_anonymous { HIDDEN_ANONYMOUS_VOLUME } else { "(name hidden)" };
+            stand_in.clone_into(&mut place.location);
         }
     }
 }

@@ -8,6 +8,9 @@ use protocol::{
 
 use super::{WrittenService, is_global, mount_at};
 
+/// Stands for the name of an anonymous volume in the answer to a deployer, who must not be able to mount it.
+pub const HIDDEN_ANONYMOUS_VOLUME: &str = "(anonymous)";
+
 /// Adds to a `record` those `volumes` of Compose that their services can take over, so that [`super::assign`] mounts them as
 /// after `down`. The leader stops a deployment that lacks any of the others.
 pub fn take_over(record: &mut ProjectData, services: &[WrittenService], volumes: &[UsedPlace]) {
