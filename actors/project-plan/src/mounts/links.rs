@@ -11,7 +11,10 @@ use protocol::{
     swarm::{MountPlace, MountSource, ProjectCheckout, ProjectRecord, mount_source::Kind},
     wire::ServiceSpec,
 };
-use rollout::plan::{data::normalized, run_data::path_of_key};
+use rollout::plan::{
+    data::normalized,
+    run_data::{is_settings_file, path_of_key},
+};
 
 use super::{moves::local_places, sources::key_in_folder};
 use crate::moved_paths::follow_moves;
@@ -180,6 +183,11 @@ pub(super) fn record_links(record: &mut ProjectRecord, checkout: &ProjectCheckou
         if source.leads_to(place) && source.is_behind_link {
             place.link_folder_identity.clone_from(&origin.folder_identity);
             place.link_path.clone_from(&source.link_path);
+
+            // No task waits for settings. A renewed certificate must not keep a server from starting after a reboot.
+            if place.is_file && is_settings_file(&source.link_path, "") {
+                place.link_path.clear();
+            }
         } else if source.leads_to(place) || is_link_replaced {
             place.link_folder_identity.clear();
             place.link_path.clear();
@@ -269,6 +277,28 @@ mod tests {
         release.sources.insert("/srv/current/data".into(), source);
 
         assert_eq!(recorded_link(&[release]), "/srv/shop/data");
+    }
+
+    #[test]
+    fn no_task_waits_for_the_link_of_a_certificate() {
+        for (name, is_recorded) in [("cert.pem", false), ("shop.db", true)] {
+            let mut deployed = checkout("first", "/mnt/live", false);
+            let (_, source) = deployed.sources.pop_first().unwrap();
+            deployed.sources.insert(format!("/srv/shop/{name}"), source);
+
+            let key = format!("./{name}");
+            let place = MountPlace {
+                node_id: "n1".into(),
+                path: "/mnt/live".into(),
+                is_file: true,
+                ..Default::default()
+            };
+            let mut record =
+                ProjectRecord { places: [(key.clone(), place)].into(), ..Default::default() };
+            record_links(&mut record, &deployed);
+
+            assert_eq!(!record.places[&key].link_path.is_empty(), is_recorded, "{name}");
+        }
     }
 
     #[test]

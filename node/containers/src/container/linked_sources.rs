@@ -53,7 +53,7 @@ impl TaskContainer {
                     target.display()
                 ),
             };
-            return Err(ExecutorError::Temporary(format!("waiting for {link}, {problem}")));
+            return Err(ExecutorError::Temporary(format!("waiting for a link: {link}, {problem}")));
         }
         Ok(())
     }
