@@ -155,8 +155,10 @@ impl MountPlanner<'_> {
             .of_service(spec.name(), statement)
             .with_remedy("mount that volume as an external one");
 
-        let is_new = !self.is_deployed_with(spec, mount);
-        self.findings.push(if is_new { finding.as_harm() } else { finding });
+        // Another user, or another machine, has a home folder of its own.
+        let may_be_other_folder = other.node_id.is_empty() && other.key.starts_with('~');
+        let is_harm = !may_be_other_folder && !self.is_deployed_with(spec, mount);
+        self.findings.push(if is_harm { finding.as_harm() } else { finding });
     }
 
     /// Whether a mount would show the data of an `other` project under Compose, and does not here.

@@ -139,6 +139,17 @@ fn second_project_with_a_sent_folder_stops() {
 }
 
 #[test]
+fn sent_home_folder_of_another_project_does_not_stop() {
+    let mut wanted = request("", "~/data", "/home/bob/data");
+    wanted.services[0].spec.as_mut().unwrap().container_mut().unwrap().mounts[0].readonly = false;
+    let mut project = project_beside_blog("");
+    project.moved_paths[0].key = "~/data".into();
+    project.moved_paths[0].path = "~/data".into();
+
+    assert!(!stops(wanted, &project));
+}
+
+#[test]
 fn run_stops_before_it_reads_a_copy_of_a_folder_in_a_volume() {
     assert!(stops(run_with_inner_folder(), &project_in_volume()));
 }
