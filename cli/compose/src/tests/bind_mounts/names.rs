@@ -24,8 +24,8 @@ fn data_at_b(cluster: &mut Cluster, project: &TempDir) -> Option<(String, String
     Some((mount.source.clone(), mount.project_part().unwrap_or_default().to_owned()))
 }
 
-fn volume(key: &str, part: &str) -> Option<(String, String)> {
-    Some((volume_of("p", key), part.to_owned()))
+fn volume(key: &str, part: &str) -> (String, String) {
+    (volume_of("p", key), part.to_owned())
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn second_name_of_a_sent_folder_gets_the_volume_of_the_first() {
     let project = checkout_with_link("./dir:/a, ./alias:/b", "dir");
 
     for _ in 0..2 {
-        assert_eq!(data_at_b(&mut cluster, &project), volume("./dir", ""));
+        assert_eq!(data_at_b(&mut cluster, &project), Some(volume("./dir", "")));
     }
 }
 
@@ -43,18 +43,18 @@ fn second_name_of_a_sent_folder_gets_the_volume_of_the_first() {
 fn folder_is_named_after_itself_and_not_after_its_link() {
     let project = checkout_with_link("./dir:/a, ./alias:/b", "dir");
 
-    assert_eq!(data_at_b(&mut Cluster::default(), &project), volume("./dir", ""));
+    assert_eq!(data_at_b(&mut Cluster::default(), &project), Some(volume("./dir", "")));
 }
 
 #[test]
 fn reader_behind_a_link_gets_the_live_data_also_from_a_checkout_without_that_link() {
     let mut cluster = Cluster::default();
     let project = checkout_with_link("./dir:/a, ./alias:/b:ro", "dir/public");
-    assert_eq!(data_at_b(&mut cluster, &project), volume("./dir", "public"));
+    assert_eq!(data_at_b(&mut cluster, &project), Some(volume("./dir", "public")));
 
     let clone = checkout("volumes: [./dir:/a, ./alias:/b:ro]");
 
-    assert_eq!(data_at_b(&mut cluster, &clone), volume("./dir", "public"));
+    assert_eq!(data_at_b(&mut cluster, &clone), Some(volume("./dir", "public")));
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn second_name_that_has_a_volume_keeps_it() {
     cluster.deploy("volumes: [./dir:/a, ./alias:/b]", LAPTOP);
     let project = checkout_with_link("./dir:/a, ./alias:/b", "dir");
 
-    assert_eq!(data_at_b(&mut cluster, &project), volume("./alias", ""));
+    assert_eq!(data_at_b(&mut cluster, &project), Some(volume("./alias", "")));
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn link_that_leads_out_of_a_sent_folder_is_no_part_of_its_volume() {
     let disk = TempDir::new().unwrap();
     let project = checkout_with_link(".:/a, ./alias:/b", disk.path().to_str().unwrap());
 
-    assert_eq!(data_at_b(&mut Cluster::default(), &project), volume("./alias", ""));
+    assert_eq!(data_at_b(&mut Cluster::default(), &project), Some(volume("./alias", "")));
 }
 
 /// Returns what a reader gets for a file inside the writable folder `outer`.
@@ -94,9 +94,9 @@ fn data_of_file(outer: &str, file: &str) -> Option<(String, String)> {
 
 #[test]
 fn reader_of_a_file_in_a_sent_folder_gets_the_live_file() {
-    assert_eq!(data_of_file("./dir", "dir/access.log"), volume("./dir", "access.log"));
-    assert_eq!(data_of_file("./dir", "dir/state.json"), volume("./dir", "state.json"));
-    assert_eq!(data_of_file(".", "db.sqlite3"), volume("./", "db.sqlite3"));
+    assert_eq!(data_of_file("./dir", "dir/access.log"), Some(volume("./dir", "access.log")));
+    assert_eq!(data_of_file("./dir", "dir/state.json"), Some(volume("./dir", "state.json")));
+    assert_eq!(data_of_file(".", "db.sqlite3"), Some(volume("./", "db.sqlite3")));
 }
 
 #[test]
