@@ -112,3 +112,22 @@ fn one_shot_service_keeps_its_own_files_unless_a_new_container_is_forced() {
     machine.run("up --force-recreate");
     assert_eq!(runs_in_container(), 1);
 }
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn start_delivers_edited_files_to_the_same_container() {
+    let machine = Machine::start();
+    machine.write("app/code", "first");
+    machine.write("app.conf", "first");
+    machine.write_services("web: {<<: *quick, volumes: ['./app:/app', './app.conf:/app.conf:ro']}");
+    machine.run("up --send-files");
+    machine.shell("web", "echo kept >/note");
+    machine.run("stop");
+
+    machine.write("app/code", "second");
+    machine.write("app.conf", "second");
+    machine.run("start");
+
+    assert_eq!(machine.shell("web", "cat /app/code /app.conf"), "secondsecond");
+    assert!(has_note(&machine));
+}

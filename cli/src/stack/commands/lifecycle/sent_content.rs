@@ -1,4 +1,4 @@
-//! Lets `restart` deliver the present content of sent files and folders, as a restart under Compose shows that of its
+//! Lets `start` and `restart` deliver the present content of sent files and folders, as Compose shows that of its
 //! bind mounts. Nothing else in the compose files is applied.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,8 +24,8 @@ use crate::stack::{
 };
 use crate::{stack::project::is_last_checkout, text};
 
-/// Uploads the present content of local files before a `restart`. A service with a bind mount such as `./nginx.conf`
-/// may mount a copy that `up` has stored in the cluster, and would otherwise restart with the old content.
+/// Uploads the present content of local files before a start. A service with a bind mount such as `./nginx.conf`
+/// may mount a copy that `up` has stored in the cluster, and would otherwise start with the old content.
 ///
 /// Returns the new copies by the full names of the services. Returns an empty map if none of `services` is in the
 /// compose files and mounts such a copy. It also does, with a warning, if the project was last deployed from another
@@ -41,7 +41,7 @@ pub(super) async fn send(
     }
 
     let mut stack =
-        files.stack_for(&keys, |_| Ok(())).map_err(|error| with_restart_remedy(&error))?;
+        files.stack_for(&keys, |_| Ok(())).map_err(|error| with_remedy(&error, &project.name))?;
     if !is_from_last_checkout(project, &stack).await? {
         let message =
             "no files are sent, because the project was last deployed from another checkout";
@@ -66,7 +66,7 @@ pub(super) async fn send(
         ..Default::default()
     };
     let staged = Box::pin(stage(&mut project.client, stack, &options)).await;
-    let staged = staged.map_err(|error| with_restart_remedy(&error))?;
+    let staged = staged.map_err(|error| with_remedy(&error, &project.name))?;
     text::findings::print(&staged.file_changes);
 
     let mut sent = BTreeMap::new();
@@ -155,9 +155,10 @@ async fn keys_with_sent_content(
     Ok(keys.filter(|key| project.defined_keys.contains(key)).collect())
 }
 
-/// Adds to an error how to restart without sending files.
-fn with_restart_remedy(error: &Error) -> Error {
+/// Adds to an error how to go on without sending files.
+fn with_remedy(error: &Error, project: &str) -> Error {
     Error::Failed(format!(
-        "{error}; to restart without sending files, use `swarmctl service update --force NAME`"
+        "{error}; to go on without sending files, run the command with `-p {project}` in a folder \
+         without compose files"
     ))
 }

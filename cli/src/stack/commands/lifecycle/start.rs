@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use protocol::{
     remedy,
-    swarm::{StartVerb, command_request::Verb, start_verb::Companions},
+    swarm::{CommandRequest, StartVerb, command_request::Verb, start_verb::Companions},
     wire::Service,
 };
 use swarm_client::Error;
@@ -58,14 +58,21 @@ pub(crate) async fn start(
     let services = startable_services(&mut project, &files, &flags.selected.services.keys).await?;
 
     let limit = flags.wait_timeout.unwrap_or(START_TIMEOUT);
-    let verb = StartVerb {
+    let mut verb = StartVerb {
         companions: Companions::Dependencies.into(),
         wait_seconds: limit.as_secs_f64().ceil() as u64,
         ..Default::default()
     };
 
-    let request = request::for_services(&project, &files, &services, Verb::Start(verb));
+    let mut request = request::for_services(&project, &files, &services, Verb::Start(verb.clone()));
     check_links(&mut project.client, &project.name, &project.services, &files, &request).await?;
+
+    // New files would replace the tasks of a service that runs already.
+    let mut started = planned_services(&mut project, &request).await?;
+    started.retain(|service| spec_of(service).is_stopped());
+
+    verb.sent_content = sent_content::send(&mut project, &files, &started).await?;
+    request.verb = Some(Verb::Start(verb));
     command_runner::run(&mut project.client, &request, &CommandProgress::default()).await.map(drop)
 }
 
@@ -89,14 +96,19 @@ pub(crate) async fn restart(
     request.manner = Some(flags.timeout.manner());
     check_links(&mut project.client, &project.name, &project.services, &files, &request).await?;
 
-    // Only the plan knows which other services restart too, and so need their files.
-    let planned = command_runner::plan(&mut project.client, &request).await?;
-    let restarted = planned.steps().filter_map(|step| project.named(&step.name));
-    let restarted = Vec::from_iter(restarted.cloned());
-
+    let restarted = planned_services(&mut project, &request).await?;
     verb.sent_content = sent_content::send(&mut project, &files, &restarted).await?;
     request.verb = Some(Verb::Start(verb));
     command_runner::run(&mut project.client, &request, &CommandProgress::default()).await.map(drop)
+}
+
+/// Returns the services that a request starts. Only the plan knows which ones follow the named ones.
+async fn planned_services(
+    project: &mut DeployedProject,
+    request: &CommandRequest,
+) -> Result<Vec<Service>, Error> {
+    let planned = command_runner::plan(&mut project.client, request).await?;
+    Ok(planned.steps().filter_map(|step| project.named(&step.name)).cloned().collect())
 }
 
 /// Like `chosen_services`, but fails unless the named services are deployed.
