@@ -22,7 +22,9 @@ const FILES: &[&str] = &[
     "raftpb/raft.proto",
     "swarm/v1/advisor.proto",
     "swarm/v1/backup.proto",
+    "swarm/v1/backup_records.proto",
     "swarm/v1/changes.proto",
+    "swarm/v1/cluster_backups.proto",
     "swarm/v1/compose_service.proto",
     "swarm/v1/diagnostics.proto",
     "swarm/v1/doubt.proto",
@@ -73,7 +75,9 @@ const CSI_FILE: &str = "csi/v1/csi.proto";
 const OWN: &[&str] = &[
     "swarm/v1/advisor.proto",
     "swarm/v1/backup.proto",
+    "swarm/v1/backup_records.proto",
     "swarm/v1/changes.proto",
+    "swarm/v1/cluster_backups.proto",
     "swarm/v1/diagnostics.proto",
     "swarm/v1/doubt.proto",
     "swarm/v1/exec.proto",
@@ -182,4 +186,6 @@ fn configure() -> tonic_prost_build::Builder {
         .boxed(".swarm.v1.ProjectFacts.data")
         .boxed(".swarm.v1.StableSpec.workload")
         .boxed(".swarm.v1.VolumeTransfer.original")
+        .boxed(".swarm.v1.VolumeTransfer.snapshot")
+        .boxed(".swarm.v1.VolumeTransfer.source")
 }

@@ -4,6 +4,7 @@
 pub mod address;
 pub mod anonymous_volume;
 pub mod backup_due;
+pub mod backups;
 pub mod bulk;
 pub mod cluster_image;
 pub mod command_line;

@@ -6,8 +6,9 @@ use crate::{
     objects::unix_nanos,
     state::State,
     swarm::{
-        LastUse, NodeReason, ProjectCommand, ProjectData, ProjectRecord, RestoredFolders,
-        UsedPlace, VolumeRecord, data_use::Kind, last_use::Verdict,
+        BackupSettings, BackupStanding, LastUse, NodeReason, NotificationSettings, ProjectCommand,
+        ProjectData, ProjectRecord, RestoreJob, RestoredFolders, UsedPlace, VolumeRecord,
+        data_use::Kind, last_use::Verdict,
     },
     wire::{NodeRole, Resource, StoreSnapshot, node_status},
 };
@@ -33,6 +34,24 @@ pub fn mark_objects(objects: &mut StoreSnapshot) {
             status.set_reason(NodeReason::Restored);
         }
     }
+}
+
+/// Marks the objects of a backup for a new manager. The earlier cluster may still run, so the new one only reads its backups.
+pub fn mark_restored(objects: &mut StoreSnapshot) {
+    mark_objects(objects);
+    edit_states(&mut objects.resources, |settings: &mut BackupSettings| {
+        if settings.standing() != BackupStanding::Rehearsal {
+            settings.set_standing(BackupStanding::Restored);
+        }
+    });
+}
+
+/// Makes restored objects those of a rehearsal, which tells nobody of its problems, and never writes a backup.
+pub fn mark_rehearsal(objects: &mut StoreSnapshot) {
+    objects.resources.retain(|resource| resource.kind != NotificationSettings::KIND);
+    edit_states(&mut objects.resources, |settings: &mut BackupSettings| {
+        settings.set_standing(BackupStanding::Rehearsal);
+    });
 }
 
 /// Marks the records of local volumes and of projects among the resources of a backup. Tasks that require these volumes, or
@@ -143,10 +162,11 @@ fn edit_states<T: State>(resources: &mut [Resource], edit: impl Fn(&mut T)) {
     }
 }
 
-/// Drops the commands of projects from the resources of a backup. An unfinished `down --volumes` would otherwise delete
-/// the volumes that have its names now.
+/// Drops the commands of projects and the restores from the resources of a backup. An unfinished `down --volumes` would
+/// otherwise delete the volumes that have its names now, and an unfinished restore would replace them.
 pub fn drop_project_commands(resources: &mut Vec<Resource>) {
-    resources.retain(|resource| resource.kind != ProjectCommand::KIND);
+    resources
+        .retain(|resource| ![ProjectCommand::KIND, RestoreJob::KIND].contains(&&*resource.kind));
 }
 
 #[cfg(test)]
@@ -188,9 +208,38 @@ mod tests {
     }
 
     #[test]
+    fn restored_cluster_only_reads_its_backups() {
+        let resources = vec![resource_with(&BackupSettings::default())];
+        let mut objects = StoreSnapshot { resources, ..Default::default() };
+
+        mark_restored(&mut objects);
+
+        let restored =
+            BackupSettings { standing: BackupStanding::Restored.into(), ..Default::default() };
+        assert_eq!(objects.resources, [resource_with(&restored)]);
+    }
+
+    #[test]
+    fn rehearsal_has_no_notifications_and_stays_a_rehearsal() {
+        let resources = vec![
+            resource_with(&BackupSettings::default()),
+            resource_with(&NotificationSettings::default()),
+        ];
+        let mut objects = StoreSnapshot { resources, ..Default::default() };
+
+        mark_rehearsal(&mut objects);
+        mark_restored(&mut objects);
+
+        let rehearsal =
+            BackupSettings { standing: BackupStanding::Rehearsal.into(), ..Default::default() };
+        assert_eq!(objects.resources, [resource_with(&rehearsal)]);
+    }
+
+    #[test]
     fn commands_of_projects_are_dropped() {
         let resource = |kind: &str| Resource { kind: kind.into(), ..Default::default() };
-        let mut resources = vec![resource(ProjectCommand::KIND), resource(VolumeRecord::KIND)];
+        let mut resources =
+            Vec::from([ProjectCommand::KIND, RestoreJob::KIND, VolumeRecord::KIND].map(resource));
 
         drop_project_commands(&mut resources);
 

@@ -5,10 +5,11 @@
 use prost::Message;
 
 use crate::swarm::{
-    CopyRecord, FolderOriginal, HostCertificate, HttpIssuer, LostHistory, MountedFiles,
-    NotificationLedger, NotificationSettings, ProjectCommand, ProjectData, ProjectRecord,
-    ServiceImages, Stack, StackPart, StackPlaces, StackRestrictions, StoredImage,
-    UnfinishedRestore, VolumeBinding, VolumeMove, VolumeRecord,
+    BackupImport, BackupSet, BackupSettings, BackupSnapshot, CopyRecord, FolderOriginal,
+    HostCertificate, HttpIssuer, LostHistory, MountedFiles, NotificationLedger,
+    NotificationSettings, ProjectCommand, ProjectData, ProjectRecord, RestoreJob, ServiceImages,
+    Stack, StackPart, StackPlaces, StackRestrictions, StoredImage, UnfinishedRestore,
+    VolumeBinding, VolumeMove, VolumeRecord,
 };
 
 /// The beginning of the kinds, names and IDs of the resources that hold typed state.
@@ -20,6 +21,9 @@ pub const PROJECT_PREFIX: &str = "swarm.state.project-";
 /// The key of the only [`NotificationSettings`], and of the only [`NotificationLedger`].
 pub const NOTIFICATIONS_KEY: &str = "default";
 
+/// The key of the only [`BackupSettings`].
+pub const BACKUP_SETTINGS_KEY: &str = "default";
+
 /// The key of the only [`LostHistory`].
 pub const LOST_HISTORY_KEY: &str = "default";
 
@@ -27,6 +31,22 @@ pub const LOST_HISTORY_KEY: &str = "default";
 pub trait State: Message + Default {
     /// The kind of its resources, which begins with [`PREFIX`].
     const KIND: &'static str;
+}
+
+impl State for BackupImport {
+    const KIND: &'static str = "swarm.state.backup-import";
+}
+
+impl State for BackupSet {
+    const KIND: &'static str = "swarm.state.backup-set";
+}
+
+impl State for BackupSettings {
+    const KIND: &'static str = "swarm.state.backup-settings";
+}
+
+impl State for BackupSnapshot {
+    const KIND: &'static str = "swarm.state.backup-snapshot";
 }
 
 impl State for CopyRecord {
@@ -68,6 +88,10 @@ impl State for ProjectData {
 
 impl State for ProjectRecord {
     const KIND: &'static str = "swarm.state.project-record";
+}
+
+impl State for RestoreJob {
+    const KIND: &'static str = "swarm.state.restore-job";
 }
 
 impl State for ServiceImages {

@@ -72,6 +72,7 @@ impl Node {
         let (dispatcher, raft) = (DispatcherHandle::default(), roles::RaftClient::default());
         let parts = LeaderDependencies {
             authorities: None,
+            backup_storage: None,
             node_id: NODE.into(),
             environment: environment(),
             dispatcher_handle: dispatcher.clone(),

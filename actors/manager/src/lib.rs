@@ -12,6 +12,7 @@ pub mod problem_list;
 pub mod project_commands;
 pub mod tree;
 
+pub use actors_backups::backups;
 pub use actors_control::{control, monitor};
 pub use actors_local_volumes::local_volumes;
 pub use actors_stacks::stacks;

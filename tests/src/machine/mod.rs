@@ -261,6 +261,7 @@ impl SimulatedMachine {
             let loops = self.has_loops.then(|| {
                 let parts = LeaderDependencies {
                     authorities: None,
+                    backup_storage: None,
                     node_id: self.node_id().into(),
                     environment: environment.clone(),
                     dispatcher_handle: dispatcher.clone(),

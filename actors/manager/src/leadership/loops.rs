@@ -32,6 +32,7 @@ use protocol::id::NodeId;
 
 use super::meter::NodeMeter;
 use crate::{
+    backups::traits::SharedBackupStorage,
     http::{CertificateKeeper, traits::SharedAuthorities},
     local_volumes::{
         ChoreRunner, FolderSurveyor, OriginalKeeper, VolumeBinder, VolumeMover, VolumeSurveyor,
@@ -60,6 +61,8 @@ pub struct LeaderDependencies {
     pub csi: CsiControllers,
     /// The authorities that issue the certificates of HTTP routes. Without them, none is ordered.
     pub authorities: Option<SharedAuthorities>,
+    /// The way to the destination of backups. Without it, none is made.
+    pub backup_storage: Option<SharedBackupStorage>,
 }
 
 impl LeaderDependencies {

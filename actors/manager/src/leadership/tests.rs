@@ -77,6 +77,7 @@ fn run(
         let (handle, machine) = (DispatcherHandle::default(), SimulatedExecutor::default());
         let parts = LeaderDependencies {
             authorities: None,
+            backup_storage: None,
             node_id: "n".into(),
             environment: environment(),
             dispatcher_handle: handle.clone(),

@@ -57,7 +57,8 @@ impl ExecSession {
         inputs: BoxStream<'static, ExecInput>,
     ) -> (Self, ExecClient) {
         let is_transfer = matches!(&first, Input::Transfer(transfer)
-            if !matches!(transfer.action(), Action::Measure | Action::MeasureSpace));
+            if transfer.snapshot.is_some()
+                || !matches!(transfer.action(), Action::Measure | Action::MeasureSpace));
         let has_command = matches!(first, Input::Start(_));
         let id = has_command.then_some(id);
         let inputs = stream::iter([ExecInput::from(first)]).chain(inputs).boxed();

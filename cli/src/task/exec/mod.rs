@@ -232,6 +232,7 @@ impl ExecSession {
                     | Output::Objects(_)
                     | Output::Original(_)
                     | Output::Pause(_)
+                    | Output::Snapshot(_)
                     | Output::Archive(_)
                     | Output::ByteCount(_),
                 )

@@ -105,6 +105,8 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         | "ClusterImages/UploadBlob" => Name,
         "Backups/Export"
         | "CA/GetUnlockKey"
+        | "ClusterBackups/FetchBackupFile"
+        | "ClusterBackups/GetBackupKeys"
         | "LocalManager/ExportLocal"
         | "LocalManager/GetLocalUnlockKey" => Nowhere,
         // A command that is refused here makes no other call that would get a line.

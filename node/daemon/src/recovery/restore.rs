@@ -17,7 +17,7 @@ use node_transport::{identity::RestoredIdentity, listen_addresses};
 use protocol::random::os_random;
 use protocol::{
     remedy,
-    restore::{INDEX_GAP, RETURN_TIMEOUT, mark_objects},
+    restore::{INDEX_GAP, RETURN_TIMEOUT, mark_restored},
     swarm::{BackupHeader, BlobPart},
 };
 use rand::RngExt;
@@ -50,7 +50,7 @@ pub struct RestoreOptions {
 pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> Result<()> {
     let RestoreOptions { state_dir, passphrase_file, file } = options;
     check_empty(&state_dir)?;
-    let (contents, view) = read_backup(&file, &passphrase_file, mark_objects, |index| {
+    let (contents, view) = read_backup(&file, &passphrase_file, mark_restored, |index| {
         index.saturating_add(INDEX_GAP)
     })?;
 

@@ -8,7 +8,7 @@ use protocol::{
     swarm::{
         ArchivePart, CompareFolderRequest, CopyReport, ExecOutput, FolderComparison,
         FolderOriginal, ListLocalVolumesRequest, LocalVolume, MarkCopyRequest, NodeObjects,
-        PauseReport, RemoveLocalVolumeRequest, VolumeTransfer, exec_output::Output,
+        PauseReport, RemoveLocalVolumeRequest, SnapshotReport, VolumeTransfer, exec_output::Output,
     },
     wire::VolumeAssignment,
 };
@@ -88,6 +88,8 @@ pub enum TransferResponse {
     Pause(PauseReport),
     /// What has become of the original of a moved folder.
     Original(Box<FolderOriginal>),
+    /// restic has stored a snapshot, or has restored all files of one.
+    Snapshot(SnapshotReport),
 }
 
 /// Carries the answer to a [`VolumeTransfer`] to the leader, and hides its encoding from the storage.
@@ -107,6 +109,7 @@ impl TransferOutput {
             TransferResponse::SetAside(volume) => Output::Volume(*volume),
             TransferResponse::Pause(report) => Output::Pause(report),
             TransferResponse::Original(original) => Output::Original(original),
+            TransferResponse::Snapshot(report) => Output::Snapshot(report),
         };
 
         let sent = self.0.send(output.into()).await;

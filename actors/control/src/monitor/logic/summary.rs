@@ -110,6 +110,7 @@ pub fn summarize(view: &View) -> ClusterSummary {
 
     let backup_due_at = view.clusters().find_map(|cluster| backup_due::get(&cluster.spec));
     ClusterSummary {
+        backups: None,
         services,
         nodes,
         networks: networks::summarize(view),

@@ -35,7 +35,8 @@ use super::{
 };
 
 /// The services whose streams carry volumes or images.
-const BULK_SERVICES: [&str; 4] = [
+const BULK_SERVICES: [&str; 5] = [
+    "/swarm.v1.ClusterBackups/",
     "/swarm.v1.ClusterImages/",
     "/swarm.v1.ExecBroker/",
     "/swarm.v1.VolumeBackups/",

@@ -77,6 +77,7 @@ pub(super) async fn start_core(
         raft: bound.clone(),
         csi: node_csi::controllers(&node.configuration.csi_plugin),
         authorities: Some(Arc::new(node_acme::AcmeClient)),
+        backup_storage: None,
     };
 
     let (give_store, store) = oneshot::channel::<Store>();

@@ -1,0 +1,1 @@
+//! Runs restic and rclone for the backups of a cluster.
