@@ -33,7 +33,7 @@ pub use memory::watch_memory;
 pub use node_containers::{self as docker, ExecutorKind};
 pub use node_processes as process;
 pub use process::{Config, ProcessExecutor, raise_open_files};
-pub use volumes::NodeVolumes;
+pub use volumes::{NodeVolumes, mirror};
 
 /// Passes each task to the executor that can run it.
 pub struct NodeExecutor {

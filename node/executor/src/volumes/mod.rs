@@ -5,6 +5,7 @@ mod contents;
 mod end_mark;
 mod foreign;
 mod identity;
+pub mod mirror;
 mod paused_copy;
 mod project_data;
 mod project_paths;
