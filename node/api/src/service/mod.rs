@@ -57,6 +57,7 @@ mod watch;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
+use actors_manager::backups::traits::SharedBackupStorage;
 use futures_util::{
     FutureExt, TryFutureExt, TryStreamExt,
     future::{BoxFuture, Shared, try_join},
@@ -204,6 +205,8 @@ pub struct Services {
     pub networks: NetworkService,
     /// Summaries, and the usage of tasks.
     pub monitor: MonitorService,
+    /// The way to the destination of backups. Without it, the cluster makes none.
+    pub backup_storage: Option<SharedBackupStorage>,
 }
 
 impl Services {

@@ -210,6 +210,7 @@ impl World {
             ingress: super::IngressService::new(Default::default(), end.clone()),
             exec: super::ExecService::new(Default::default(), end.clone()),
             leadership: leadership.clone(),
+            backup_storage: None,
         };
         let path = folder.path().join("s");
         let socket = ControlSocket::bind(&path).await.expect("the path is free");

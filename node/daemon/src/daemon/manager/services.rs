@@ -193,6 +193,7 @@ impl ManagerRuntime {
             exec: service::ExecService::new(handle.exec_broker().clone(), end.clone()),
             dispatcher: service::Dispatcher::new(handle, node_id, self.directory.clone(), end),
             leadership,
+            backup_storage: None,
         }
     }
 }
