@@ -168,12 +168,17 @@ impl BackupSet {
     /// Returns the time of its last complete backup: the oldest among the last snapshots of its items. `None` until each
     /// item has a snapshot.
     pub fn complete_at(&self) -> Option<i64> {
-        self.items.iter().map(|item| item.saved_at).min().filter(|oldest| *oldest > 0)
+        self.needed_items().map(|item| item.saved_at).min().filter(|oldest| *oldest > 0)
     }
 
-    /// Returns the time from which any of its items is overdue; `None` if it has no items.
+    /// Returns the time from which any of its items is overdue; `None` if it needs no backup.
     pub fn overdue_at(&self, policy: &BackupPolicy) -> Option<i64> {
-        self.items.iter().map(|item| item.overdue_at(policy)).min()
+        self.needed_items().map(|item| item.overdue_at(policy)).min()
+    }
+
+    /// Returns the items that a complete backup has.
+    pub fn needed_items(&self) -> impl Iterator<Item = &BackupItem> {
+        self.items.iter().filter(|item| item.omission.is_empty())
     }
 
     /// Returns the items whose last attempt has failed.
