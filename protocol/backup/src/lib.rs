@@ -7,13 +7,17 @@
 //! Its last part is the catalog, because only then is it known which volumes the nodes have delivered.
 //!
 //! A backup with *plain data* encrypts everything but volumes and images. The module `plain` describes its format.
+//!
+//! [`Location`] and [`recovery_file`] say where the backups are that a cluster makes by itself, and how to open them.
 
 mod encryption;
 mod error;
 mod frames;
 mod inventory;
+mod location;
 mod passphrase;
 mod plain;
+pub mod recovery_file;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +34,7 @@ pub use self::{
     error::Error,
     frames::PART_BYTES_MAX,
     inventory::{Contents, Inventory},
+    location::{Location, LocationError, S3Location, SftpLocation},
     passphrase::{Passphrase, PassphraseError},
 };
 use self::{error::damaged, frames::read_up_to, plain::PlainWriter};

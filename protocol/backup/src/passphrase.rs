@@ -2,7 +2,7 @@
 
 use std::{fs::File, io::Read, path::Path};
 
-use age::secrecy::SecretString;
+use age::secrecy::{ExposeSecret, SecretString};
 use protocol::text_file;
 
 const FILE_BYTES_MAX: usize = 1024;
@@ -29,7 +29,13 @@ impl Passphrase {
         parsed.map_err(|reason| PassphraseError { path: path.display().to_string(), reason })
     }
 
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
+    /// Returns the text, which must reach no log and no argument of a process.
+    pub fn expose(&self) -> &str {
+        self.0.expose_secret()
+    }
+
+    /// Parses the content of such a file, or the passphrase of `BackupKeys`. An error is a sentence about "it".
+    pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         if bytes.len() > FILE_BYTES_MAX {
             return Err("it is larger than 1 KiB".to_owned());
         }
