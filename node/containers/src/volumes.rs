@@ -197,11 +197,6 @@ impl EngineVolumes {
         Ok(compose_volumes::with_data(containers.iter().flat_map(of_container).collect()).await)
     }
 
-    /// Returns a folder for temporary copies, on the disk of the state directory.
-    pub fn scratch_folder(&self) -> PathBuf {
-        self.node.config.record_folder.with_extension("scratch")
-    }
-
     /// Returns some of the paths that count as data in the volume of a sent folder. Any other volume has none.
     pub async fn data_paths(&self, volume: &LocalVolume) -> Vec<DataPath> {
         sent_folder::data_paths(volume).await.unwrap_or_default()

@@ -27,6 +27,8 @@ pub(crate) const IMAGES: &str = "images";
 pub(crate) const WORKER: &str = "worker";
 pub const TASKS: &str = "worker/processes";
 pub const CONTAINERS: &str = "worker/containers";
+/// The copies of volumes from which backups are made.
+pub(crate) const MIRRORS: &str = "worker/mirrors";
 pub(crate) const NETWORK: &str = "worker/network";
 pub(crate) const SOCKETS: &str = "worker/sockets";
 /// The sockets of containers that are no tasks. They stay when the node leaves its cluster.

@@ -20,7 +20,7 @@ use protocol::{
     swarm::{FolderState, LocalVolume},
 };
 use time::OffsetDateTime;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::{
     control_group::ControlGroup,
@@ -41,6 +41,25 @@ use crate::{
 const GAP_TIMEOUT: Duration = Duration::from_secs(30);
 const GAP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Why the data of some volumes cannot be copied in a pause.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Obstacle {
+    /// For people.
+    pub reason: String,
+    /// Whether it will probably be gone in a minute.
+    pub is_passing: bool,
+}
+
+impl Obstacle {
+    pub fn passing(reason: impl ToString) -> Self {
+        Self { reason: reason.to_string(), is_passing: true }
+    }
+
+    pub fn lasting(reason: impl ToString) -> Self {
+        Self { reason: reason.to_string(), is_passing: false }
+    }
+}
+
 /// The writers of some volumes while they are paused. Dropping this continues them.
 pub struct PausedWriters {
     node: Rc<NodeEngine>,
@@ -50,6 +69,8 @@ pub struct PausedWriters {
     /// The groups of those that were running. A container that an operator has paused stays paused.
     groups: Vec<ControlGroup>,
     thawer: Thawer,
+    began: Instant,
+    limit: Duration,
 }
 
 impl EngineVolumes {
@@ -59,8 +80,8 @@ impl EngineVolumes {
         &self,
         volumes: &[LocalVolume],
         pause: Duration,
-    ) -> Result<(), StorageError> {
-        let writers = list_writers(&self.node, volumes).await?;
+    ) -> Result<(), Obstacle> {
+        let writers = list_writers(&self.node, volumes).await.map_err(Obstacle::passing)?;
 
         let gap = async {
             while is_decisive_check_near(&self.node, &writers, pause).await {
@@ -76,16 +97,16 @@ impl EngineVolumes {
         &self,
         volumes: &[LocalVolume],
         limit: Duration,
-    ) -> Result<PausedWriters, StorageError> {
+    ) -> Result<PausedWriters, Obstacle> {
         // Only root can freeze a control group of the engine.
         if !geteuid().is_root() {
-            return Err(StorageError("the swarmd of the node does not run as root".to_owned()));
+            return Err(Obstacle::lasting("the swarmd of the node does not run as root"));
         }
 
         let pauses = &self.node.pauses;
-        pauses.end_inherited(&self.node.engine).await?;
+        pauses.end_inherited(&self.node.engine).await.map_err(Obstacle::passing)?;
 
-        let writers = list_writers(&self.node, volumes).await?;
+        let writers = list_writers(&self.node, volumes).await.map_err(Obstacle::passing)?;
         let mut groups = Vec::new();
         for writer in writers.iter().filter(|writer| writer.state == "running") {
             groups.push(find_group(&self.node, &writer.id).await?);
@@ -94,11 +115,13 @@ impl EngineVolumes {
         let order = PauseOrder { limit, groups };
         pauses
             .begin(&order.groups)
-            .map_err(|error| StorageError(format!("cannot record the pause: {error}")))?;
+            .map_err(|error| Obstacle::lasting(format!("cannot record the pause: {error}")))?;
+
+        let began = Instant::now();
         let thawer = Thawer::start(&order).map_err(|error| {
             pauses.end(&order.groups);
             pauses.remove();
-            StorageError(format!("cannot start swarm-thaw: {error}"))
+            Obstacle::lasting(format!("cannot start swarm-thaw: {error}"))
         })?;
 
         let mut paused = PausedWriters {
@@ -107,10 +130,12 @@ impl EngineVolumes {
             writers,
             groups: order.groups,
             thawer,
+            began,
+            limit,
         };
         if let Err(error) = paused.thawer.await_freeze().await {
             paused.thawer.finish().await;
-            return Err(StorageError(format!("cannot freeze the containers: {error}")));
+            return Err(Obstacle::passing(format!("cannot freeze the containers: {error}")));
         }
         Ok(paused)
     }
@@ -137,15 +162,16 @@ async fn is_decisive_check_near(node: &NodeEngine, writers: &[Writer], pause: Du
     false
 }
 
-async fn find_group(node: &NodeEngine, container_id: &str) -> Result<ControlGroup, StorageError> {
-    let container = ObservedContainer::look(&node.engine, container_id).await?;
+async fn find_group(node: &NodeEngine, container_id: &str) -> Result<ControlGroup, Obstacle> {
+    let container =
+        ObservedContainer::look(&node.engine, container_id).await.map_err(Obstacle::passing)?;
     let Some(running) = container.filter(ObservedContainer::is_running) else {
-        return Err(StorageError("a container has ended before the pause".to_owned()));
+        return Err(Obstacle::passing("a container has ended before the pause"));
     };
 
     ControlGroup::find(&running.status).map_err(|error| {
         let name = &running.settings.name;
-        StorageError(format!("cannot find the control group of {name}: {error}"))
+        Obstacle::lasting(format!("cannot find the control group of {name}: {error}"))
     })
 }
 
@@ -178,20 +204,36 @@ impl PausedWriters {
         Ok(Vec::new())
     }
 
-    /// Continues the containers. Fails if any could write since the pause has begun, so that a copy is worthless.
-    pub async fn thaw(mut self) -> Result<(), StorageError> {
-        let writers = list_writers(&self.node, &self.volumes).await;
+    /// Returns for how much longer the containers stay paused at most.
+    pub fn time_left(&self) -> Duration {
+        self.limit.saturating_sub(self.began.elapsed())
+    }
+
+    /// Continues the containers, if nothing was copied.
+    pub async fn release(mut self) {
+        self.thawer.finish().await;
+    }
+
+    /// Continues the containers, and returns for how long they were paused. Fails if any could write since the pause has
+    /// begun, so that a copy is worthless.
+    pub async fn thaw(mut self) -> Result<Duration, Obstacle> {
         // A container that is killed or restarted loses its group, or is thawed by its runtime.
         let are_still_frozen = self.groups.iter().all(ControlGroup::is_frozen);
-
         self.thawer.finish().await;
+        let pause = if self.groups.is_empty() { Duration::ZERO } else { self.began.elapsed() };
 
-        if !are_still_frozen || writers? != self.writers {
-            return Err(StorageError(
-                "a container has started, continued or ended during the copy".to_owned(),
+        // The containers need not wait for the engine: one that has started in the pause is also listed after it.
+        let writers = list_writers(&self.node, &self.volumes).await.map_err(Obstacle::passing)?;
+        let was_not_frozen =
+            |writer: &&Writer| !self.groups.iter().any(|group| group.container_id == writer.id);
+        let others = writers.iter().filter(was_not_frozen);
+
+        if !are_still_frozen || !others.eq(self.writers.iter().filter(was_not_frozen)) {
+            return Err(Obstacle::passing(
+                "a container has started, continued or ended during the copy",
             ));
         }
-        Ok(())
+        Ok(pause)
     }
 }
 

@@ -45,7 +45,7 @@ pub(super) struct PauseOrder {
 
 impl PauseOrder {
     fn arguments(&self) -> io::Result<Vec<String>> {
-        let mut arguments = vec![self.limit.as_secs().to_string()];
+        let mut arguments = vec![self.limit.as_millis().to_string()];
         for group in &self.groups {
             arguments.push(serde_json::to_string(group)?);
         }
@@ -53,11 +53,11 @@ impl PauseOrder {
     }
 
     fn parse(arguments: &[String]) -> Option<Self> {
-        let (seconds, groups) = arguments.split_first()?;
+        let (milliseconds, groups) = arguments.split_first()?;
         let groups = groups.iter().map(|group| serde_json::from_str::<ControlGroup>(group).ok());
 
         Some(Self {
-            limit: Duration::from_secs(seconds.parse().ok()?),
+            limit: Duration::from_millis(milliseconds.parse().ok()?),
             groups: groups.collect::<Option<_>>()?,
         })
     }
@@ -85,7 +85,7 @@ pub fn main() -> ! {
     }
 
     let deadline = Instant::now() + limit;
-    match freeze_all(&groups) {
+    match freeze_all(&groups, deadline) {
         Ok(()) => {
             report("");
             await_end_of_input(deadline);
@@ -100,9 +100,9 @@ fn report(line: &str) {
     writeln!(io::stdout(), "{line}").ok();
 }
 
-fn freeze_all(groups: &[ControlGroup]) -> io::Result<()> {
+fn freeze_all(groups: &[ControlGroup], deadline: Instant) -> io::Result<()> {
     for _ in 0..FREEZE_ATTEMPTS_MAX {
-        if try_to_freeze(groups)? {
+        if try_to_freeze(groups, deadline.min(Instant::now() + ATTEMPT_TIMEOUT))? {
             return Ok(());
         }
 
@@ -113,9 +113,7 @@ fn freeze_all(groups: &[ControlGroup]) -> io::Result<()> {
 }
 
 /// Returns whether all processes have stopped in time.
-fn try_to_freeze(groups: &[ControlGroup]) -> io::Result<bool> {
-    let deadline = Instant::now() + ATTEMPT_TIMEOUT;
-
+fn try_to_freeze(groups: &[ControlGroup], deadline: Instant) -> io::Result<bool> {
     while Instant::now() < deadline {
         groups.iter().try_for_each(ControlGroup::freeze)?;
         if groups.iter().all(ControlGroup::has_stopped) {
@@ -183,7 +181,7 @@ mod tests {
     fn thawer_reads_only_the_arguments_that_a_daemon_writes() {
         let parent = TempDir::new().unwrap();
         let groups = ["one", "two"].map(|id| ControlGroup::frozen_in(parent.path(), id));
-        let order = PauseOrder { limit: Duration::from_secs(30), groups: groups.into() };
+        let order = PauseOrder { limit: Duration::from_millis(1_500), groups: groups.into() };
         let arguments = order.arguments().unwrap();
 
         assert_eq!(PauseOrder::parse(&arguments), Some(order));

@@ -26,9 +26,8 @@ use node_api::{
     metrics::{VITALS_SAMPLE_INTERVAL, VitalsMeter},
     service::dial_for_images,
 };
-use node_containers::DockerExecutor;
 use node_docker_api::NodeState;
-use node_executor::{ClusterVolumes, NodeExecutor, NodeVolumes, ProcessExecutor, docker};
+use node_executor::{ClusterVolumes, docker};
 use node_images::ImageSources;
 use node_ingress as ingress;
 use node_ingress::Ingress;
@@ -50,13 +49,15 @@ use tokio::{
 };
 
 use super::{
-    NodeContext, on_lost,
+    NodeContext,
+    executor::{StorageParts, node_executor},
+    on_lost,
     removal::{Rejected, mark},
 };
 use crate::{
     configuration::Configuration,
     state_directory::{
-        CLUSTER_VOLUMES, CONTAINERS, LOCAL_VOLUMES, NETWORK, SOCKETS, TASKS, WORKER,
+        CLUSTER_VOLUMES, CONTAINERS, LOCAL_VOLUMES, MIRRORS, NETWORK, SOCKETS, TASKS, WORKER,
     },
     task_database::SledDatabase,
 };
@@ -82,6 +83,7 @@ pub(super) async fn start_agent(
     let (proxy_thread, (ingress, network)) = start_ingress(node, &node_id, open_files.hard).await?;
     let processes = process_config(node, &payload_folder, open_files, ingress)?;
     let containers = container_config(node, &node_id, payload_folder)?;
+    let mirror_folder = volume_folder(node, MIRRORS)?;
     let kind = configuration.executor;
     let proxy = node.sources.proxy.clone();
     let database = SledDatabase::open(&worker)?;
@@ -128,8 +130,9 @@ pub(super) async fn start_agent(
             listener: Rc::new(listener),
         };
 
+        let storage = StorageParts { cluster, mirror_folder };
         let (executor, facilities) =
-            node_executor(&tree, kind, processes, containers, cluster, network, proxy);
+            node_executor(&tree, kind, processes, containers, storage, network, proxy);
         let dependencies = agent::AgentDependencies {
             managers: Rc::new(WeightedSelector::new(config)),
             executor: Rc::new(executor),
@@ -360,43 +363,6 @@ pub(crate) fn check_local_addresses(configuration: &Configuration) -> Result<()>
         configuration.data_path_addr.is_none_or(protocol::overlay::is_data_path_address);
     anyhow::ensure!(is_specific, "--data-path-addr needs one address of this machine");
     Ok(())
-}
-
-/// Builds the executor of the node's tasks, and the agent's handles on the proxies, the networks
-/// and the volumes.
-fn node_executor(
-    tree: &Tree,
-    kind: node_executor::ExecutorKind,
-    processes: node_executor::Config,
-    containers: docker::Config,
-    cluster: ClusterVolumes,
-    network: NodeNetwork,
-    proxy: ProxyChannels,
-) -> (NodeExecutor, NodeFacilities) {
-    let ingress = processes.ingress.as_ref().map(|ingress| (ingress.routes(), ingress.callers()));
-    let volume_folder = processes.volume_folder.clone();
-    let processes = ProcessExecutor::new(processes);
-    let containers = DockerExecutor::with_network(containers, Some(network.clone()));
-    containers.supervise(tree);
-    let engine = containers.obstacle();
-    let disks = node_executor::watch_disks(tree, containers.folders(), volume_folder);
-
-    let volumes = Rc::new(NodeVolumes::new(kind, cluster, &processes, &containers));
-    let facilities = NodeFacilities {
-        ingress,
-        proxy,
-        networks: Some(network.channels()),
-        storage: Some(volumes.clone()),
-        vitals: None,
-    };
-
-    let executor = NodeExecutor::new(kind, processes, containers)
-        .with_volumes(volumes)
-        .with_conditions(disks)
-        .with_conditions(node_executor::watch_memory(tree))
-        .with_conditions(network.watch_isolation(tree))
-        .with_network(network, engine);
-    (executor, facilities)
 }
 
 /// Returns the folder for the secrets and configs of this node's containers, on a file system that

@@ -4,6 +4,7 @@
 mod address_announcer;
 mod agent;
 pub(crate) mod damaged_log;
+mod executor;
 mod former_log;
 mod issuer_selector;
 mod key_keeper;

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::{
     configuration::Configuration,
-    state_directory::{CERTIFICATES, RAFT, RAFT_GONE, SETTINGS, WORKER, node_id},
+    state_directory::{CERTIFICATES, MIRRORS, RAFT, RAFT_GONE, SETTINGS, WORKER, node_id},
 };
 
 /// The marker file, which contains the ID of the removed node.
@@ -94,6 +94,8 @@ pub(crate) fn prepare(state: &Path, configuration: &Configuration) -> Result<()>
     }
 
     tracing::info!(node_id = removed, "deleting the state of the removed node");
+    // Mirrors may have read-only folders, which stop a plain deletion without root rights.
+    node_executor::mirror::delete(&state.join(MIRRORS)).context(UNREADABLE)?;
     for folder in [CERTIFICATES, RAFT, RAFT_GONE, WORKER] {
         absent(fs::remove_dir_all(state.join(folder))).context(UNREADABLE)?;
     }

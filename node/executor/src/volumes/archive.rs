@@ -4,7 +4,6 @@
 //! It also measures directories with `du`, and guards each archive with a checksum.
 
 use std::{
-    fs::File,
     io,
     os::fd::AsFd,
     path::{Path, PathBuf},
@@ -202,19 +201,6 @@ pub(super) async fn pack(
     Ok(last_part)
 }
 
-/// Writes the same archive as [`pack`] to a file.
-pub(super) async fn pack_into_file(
-    source: &Path,
-    journals: &[PathBuf],
-    changes: FileChanges,
-    file: &File,
-) -> Result<(), StorageError> {
-    let mut tar = pack_command(source, journals, changes);
-    tar.stdout(file.try_clone().map_err(failed)?);
-
-    finish(&mut tar.spawn().map_err(failed)?, changes.accepted_codes()).await.map(drop)
-}
-
 fn pack_command(source: &Path, journals: &[PathBuf], changes: FileChanges) -> Command {
     let mut tar = command("tar");
     tar.args(PACK_OPTIONS).args(OPTIONS);
@@ -237,7 +223,7 @@ fn pack_command(source: &Path, journals: &[PathBuf], changes: FileChanges) -> Co
 }
 
 /// Sends what tar writes, in parts. Returns the last part, which has only the checksum.
-pub(super) async fn send_parts(
+async fn send_parts(
     mut pipe: impl AsyncRead + Unpin,
     output: &TransferOutput,
 ) -> Result<ArchivePart, StorageError> {

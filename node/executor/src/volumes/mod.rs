@@ -17,13 +17,15 @@ mod usage;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
     rc::Rc,
     sync::Arc,
 };
 
 use actors_agent::agent::traits::{NodeStorage, StorageError, StorageFuture, TransferOutput};
-use actors_runtime::csi::PluginError;
+use actors_runtime::{csi::PluginError, supervision::Tree};
 use futures_util::future::LocalBoxFuture;
+use node_os::background::supervise;
 use protocol::{
     local_volume::{DOCKER, PROCESS, is_name},
     swarm::{
@@ -34,7 +36,7 @@ use protocol::{
 };
 use tokio::sync::{Semaphore, mpsc};
 
-use self::usage::VolumeMeter;
+use self::{mirror::MirrorStore, usage::VolumeMeter};
 use super::{
     ClusterVolumes, ExecutorKind, ProcessExecutor,
     docker::{DockerExecutor, EngineVolumes},
@@ -56,25 +58,43 @@ pub struct NodeVolumes {
     receiving: Arc<Semaphore>,
     /// One permit: the node pauses containers for one backup at a time.
     pausing: Arc<Semaphore>,
+    mirrors: MirrorStore,
 }
 
 impl NodeVolumes {
-    /// Combines the cluster volumes with the local ones of the executors.
+    /// Combines the cluster volumes with the local ones of the executors. Backups keep their mirrors in `mirror_folder`.
     pub fn new(
         kind: ExecutorKind,
         cluster: ClusterVolumes,
         processes: &ProcessExecutor,
         containers: &DockerExecutor,
+        mirror_folder: PathBuf,
     ) -> Self {
         let containers = (kind != ExecutorKind::Process).then(|| containers.volumes(kind));
+        Self::of_executors(cluster, processes.volumes(), containers, mirror_folder)
+    }
+
+    fn of_executors(
+        cluster: ClusterVolumes,
+        processes: ProcessVolumes,
+        containers: Option<EngineVolumes>,
+        mirror_folder: PathBuf,
+    ) -> Self {
         Self {
             cluster: Rc::new(cluster),
-            processes: processes.volumes(),
+            processes,
             meter: VolumeMeter::new(),
             containers,
             receiving: Arc::new(Semaphore::new(1)),
             pausing: Arc::new(Semaphore::new(1)),
+            mirrors: MirrorStore::new(mirror_folder),
         }
+    }
+
+    /// Starts a child of `tree` that deletes the mirrors which are idle, or whose disk needs the space.
+    pub fn supervise(&self, tree: &Tree) {
+        let mirrors = self.mirrors.clone();
+        supervise(tree, "mirror-sweeper", move || mirrors.clone().keep_sweeping());
     }
 
     /// Returns the volumes of the engine, or fails on a node that runs no containers.
@@ -166,6 +186,7 @@ impl NodeVolumes {
         };
         removed.inspect(|()| {
             identity::forget(&volumes[0]);
+            self.mirrors.forget(&volumes[0]);
             let executor = &volumes[0].executor;
             tracing::info!(node_id, volume = name, executor, "local volume deleted");
         })

@@ -1,18 +1,34 @@
-//! Captures volumes as they are at one instant, in private mirrors on the disk of this node.
+//! Captures volumes as they are at one instant, in private mirrors on the disk of this node
+//! (`docs/internals/design/local-volumes.md#capture`).
+//!
+//! A *pass* brings a mirror up to date, and reads only the files that may have changed. Passes while the writers run do most of
+//! the work, so that the last one, in their pause, is short.
 
-use std::{
-    path::PathBuf,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+mod attributes;
+mod content;
+mod effort;
+mod entries;
+mod fault;
+mod forecast;
+mod index;
+mod pass;
+mod room;
+mod set;
+mod source;
+mod steps;
+mod store;
+#[cfg(test)]
+mod tests;
+mod trust;
+
+use std::{path::PathBuf, time::Duration};
 
 use actors_agent::agent::traits::StorageError;
-use protocol::swarm::LocalVolume;
+pub use node_containers::pause::Obstacle;
 
-use super::NodeVolumes;
+use self::store::Mirror;
+pub(super) use self::store::MirrorStore;
+pub use self::{effort::Progress, entries::delete};
 
 /// What the writers of the volumes do during a capture.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,19 +44,8 @@ pub enum Writers {
 pub enum Afterwards {
     /// They stay, so that the next capture copies only what has changed.
     Keep,
-    /// Those that this capture has created are deleted.
+    /// Those that this capture has created are deleted. They have no stable paths, and may fill more of the disk.
     Discard,
-}
-
-/// A count that grows while a capture works, or waits for its turn. Clones share it.
-#[derive(Clone, Debug, Default)]
-pub struct Progress(Arc<AtomicU64>);
-
-impl Progress {
-    /// Returns about the number of bytes that were read so far.
-    pub fn count(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
 }
 
 /// The mirrors of some volumes. Nothing changes or deletes them until this is dropped.
@@ -50,6 +55,7 @@ pub struct Capture {
     pub volumes: Vec<CapturedVolume>,
     /// For how long the writers could not run.
     pub pause: Duration,
+    _mirrors: Vec<Mirror>,
 }
 
 #[derive(Debug)]
@@ -58,6 +64,8 @@ pub struct CapturedVolume {
     pub folder: PathBuf,
     /// The space that the files take.
     pub bytes: u64,
+    /// Whether the folder only stands for a file of a project.
+    pub is_single_file: bool,
 }
 
 /// Why there is no capture.
@@ -69,28 +77,14 @@ pub enum CaptureError {
     Failed(StorageError),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Obstacle {
-    /// For people.
-    pub reason: String,
-    /// Whether it will probably be gone in a minute.
-    pub is_passing: bool,
+impl From<Obstacle> for CaptureError {
+    fn from(obstacle: Obstacle) -> Self {
+        Self::Obstacle(obstacle)
+    }
 }
 
-impl NodeVolumes {
-    /// Brings the mirrors of some volumes up to date. Dropping the future ends the pause, and soon all work.
-    pub async fn capture(
-        &self,
-        volumes: &[LocalVolume],
-        _writers: Writers,
-        _afterwards: Afterwards,
-        _progress: &Progress,
-    ) -> Result<Capture, CaptureError> {
-        for volume in volumes {
-            self.find_existing(volume).await.map_err(CaptureError::Failed)?;
-        }
-
-        let reason = "the node keeps no mirrors".to_owned();
-        Err(CaptureError::Obstacle(Obstacle { reason, is_passing: false }))
+impl From<StorageError> for CaptureError {
+    fn from(error: StorageError) -> Self {
+        Self::Failed(error)
     }
 }

@@ -1,0 +1,55 @@
+//! Puts the executors of a node together with its volumes and its watchers.
+
+use std::{path::PathBuf, rc::Rc};
+
+use actors_agent::agent::traits::{NodeFacilities, ProxyChannels};
+use actors_runtime::supervision::Tree;
+use network::NodeNetwork;
+use node_containers::DockerExecutor;
+use node_executor::{ClusterVolumes, NodeExecutor, NodeVolumes, ProcessExecutor, docker};
+
+/// What the volumes of a node need beside its executors.
+pub(super) struct StorageParts {
+    pub(super) cluster: ClusterVolumes,
+    pub(super) mirror_folder: PathBuf,
+}
+
+/// Builds the executor of the node's tasks, and the agent's handles on the proxies, the networks
+/// and the volumes.
+pub(super) fn node_executor(
+    tree: &Tree,
+    kind: node_executor::ExecutorKind,
+    processes: node_executor::Config,
+    containers: docker::Config,
+    storage: StorageParts,
+    network: NodeNetwork,
+    proxy: ProxyChannels,
+) -> (NodeExecutor, NodeFacilities) {
+    let ingress = processes.ingress.as_ref().map(|ingress| (ingress.routes(), ingress.callers()));
+    let volume_folder = processes.volume_folder.clone();
+    let processes = ProcessExecutor::new(processes);
+    let containers = DockerExecutor::with_network(containers, Some(network.clone()));
+    containers.supervise(tree);
+    let engine = containers.obstacle();
+    let disks = node_executor::watch_disks(tree, containers.folders(), volume_folder);
+
+    let StorageParts { cluster, mirror_folder } = storage;
+    let volumes = Rc::new(NodeVolumes::new(kind, cluster, &processes, &containers, mirror_folder));
+    volumes.supervise(tree);
+
+    let facilities = NodeFacilities {
+        ingress,
+        proxy,
+        networks: Some(network.channels()),
+        storage: Some(volumes.clone()),
+        vitals: None,
+    };
+
+    let executor = NodeExecutor::new(kind, processes, containers)
+        .with_volumes(volumes)
+        .with_conditions(disks)
+        .with_conditions(node_executor::watch_memory(tree))
+        .with_conditions(network.watch_isolation(tree))
+        .with_network(network, engine);
+    (executor, facilities)
+}
