@@ -6,9 +6,9 @@ use clap::{Arg, ArgAction, ArgMatches, CommandFactory, Parser, Subcommand, Value
 use swarm_client::Error;
 
 use crate::{
-    cluster, compose_flags, connection::Connection, contexts, events, extension, help, image,
-    network, node, payload, resource, routes, servers, service, stack, task, top, ui, value::List,
-    volume,
+    backup, cluster, compose_flags, connection::Connection, contexts, events, extension, help,
+    image, network, node, payload, resource, routes, servers, service, stack, task, top, ui,
+    value::List, volume,
 };
 
 const NAME: &str = "swarmctl";
@@ -32,7 +32,10 @@ pub(crate) struct Arguments {
 pub(crate) enum Command {
     #[command(flatten)]
     Project(stack::ProjectCommand),
-    /// Manage the cluster, its certificates, operators and backups
+    /// Let the cluster back itself up, and list and fetch its backups
+    #[command(subcommand, arg_required_else_help = true)]
+    Backup(backup::command::Command),
+    /// Manage the cluster, its certificates and operators
     #[command(subcommand, arg_required_else_help = true, visible_alias = "swarm")]
     Cluster(cluster::Command),
     /// Generate a shell completion script
@@ -79,6 +82,8 @@ pub(crate) enum Command {
     /// Manage resources, which programs store in the cluster
     #[command(subcommand, arg_required_else_help = true)]
     Resource(resource::Command),
+    /// Bring back the data of the project from a backup; the present files are set aside
+    Restore(backup::restore::RestoreData),
     /// Manage secrets
     #[command(subcommand, arg_required_else_help = true)]
     Secret(payload::SecretCommand),

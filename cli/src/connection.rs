@@ -19,9 +19,9 @@ use crate::{contexts, text};
 const DEFAULT_SOCKET: &str = "/var/run/swarmd.sock";
 
 /// The last words of the commands that change nothing in a cluster. Any other command counts as a change.
-const READING_VERBS: [&str; 18] = [
-    "ca", "check", "events", "explain", "history", "images", "inspect", "logs", "ls", "port", "ps",
-    "services", "stats", "status", "top", "ui", "volumes", "wait",
+const READING_VERBS: [&str; 20] = [
+    "ca", "check", "env", "events", "explain", "fetch", "history", "images", "inspect", "logs",
+    "ls", "port", "ps", "services", "stats", "status", "top", "ui", "volumes", "wait",
 ];
 
 /// The global flags.

@@ -15,7 +15,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
         "Daily commands for the Compose project of this folder",
         &[
             "up", "status", "ps", "logs", "explain", "exec", "run", "restart", "history",
-            "rollback", "down",
+            "rollback", "restore", "down",
         ],
     ),
     (
@@ -25,7 +25,10 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "push", "rm", "scale", "start", "stats", "stop", "top", "volumes", "wait",
         ],
     ),
-    ("The cluster", &["node", "cluster", "context", "http", "volume", "secret", "image", "ui"]),
+    (
+        "The cluster",
+        &["node", "cluster", "backup", "context", "http", "volume", "secret", "image", "ui"],
+    ),
     (
         "Objects without a project",
         &["service", "stack", "task", "network", "resource", "extension"],
@@ -41,7 +44,7 @@ struct DailyCommand {
     common_flags: &'static [&'static str],
 }
 
-const DAILY_COMMANDS: [DailyCommand; 11] = [
+const DAILY_COMMANDS: [DailyCommand; 12] = [
     DailyCommand {
         name: "up",
         example: "swarmctl up -f compose.yaml -f compose.production.yaml",
@@ -87,6 +90,11 @@ const DAILY_COMMANDS: [DailyCommand; 11] = [
         name: "rollback",
         example: "swarmctl rollback --to 4",
         common_flags: &["dry-run", "to"],
+    },
+    DailyCommand {
+        name: "restore",
+        example: "swarmctl restore --at 2027-01-08T14:30 db",
+        common_flags: &["at", "from", "yes"],
     },
     DailyCommand {
         name: "down",

@@ -30,6 +30,7 @@ mod output;
 mod payload;
 mod permissions;
 mod pipeline;
+mod question;
 mod remnants;
 mod resource;
 mod routes;
@@ -94,8 +95,11 @@ async fn run(arguments: Arguments) -> Result<(), Error> {
     let connection = &arguments.connection;
     let is_for_project = matches!(
         arguments.command,
-        Command::Project(_) | Command::Top(_) | Command::Config { command: None, .. }
-    );
+        Command::Project(_)
+            | Command::Restore(_)
+            | Command::Top(_)
+            | Command::Config { command: None, .. }
+    ) || matches!(&arguments.command, Command::Backup(command) if command.takes_project());
     if !is_for_project && arguments.project != stack::ProjectFiles::default() {
         return Err(Error::usage(
             "-f, -p, --profile and --env-file can precede only the commands of a Compose project",
@@ -109,6 +113,9 @@ async fn run(arguments: Arguments) -> Result<(), Error> {
         Command::Version { short: true } => text::print_line(env!("CARGO_PKG_VERSION")),
         Command::Version { short: false } => {
             text::print_line(concat!("swarmctl ", env!("SWARM_VERSION")))
+        }
+        Command::Backup(command) => {
+            backup::command::run(command, arguments.project, connection).await
         }
         Command::Cluster(command) => cluster::run(command, connection).await,
         Command::Completion { shell } => {
@@ -128,6 +135,7 @@ async fn run(arguments: Arguments) -> Result<(), Error> {
         Command::Network(command) => network::run(command, connection).await,
         Command::Node(command) => node::run(command, connection).await,
         Command::Resource(command) => resource::run(command, connection).await,
+        Command::Restore(flags) => backup::restore::run(flags, arguments.project, connection).await,
         Command::Secret(command) => payload::run_secret(command, connection).await,
         Command::Service(command) => service::run(command, connection).await,
         Command::Stack(command) => stack::run(command, connection).await,

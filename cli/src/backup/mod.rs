@@ -1,7 +1,20 @@
-//! `cluster backup`, and the backup that `node upgrade` makes.
+//! Backups. This file has `cluster backup`, and the backup that `node upgrade` makes. The modules [`command`] and [`restore`]
+//! work with those that the cluster makes by itself.
 
+mod calls;
+pub(crate) mod command;
 mod completeness;
+mod environment;
+mod fetch;
+mod init;
+mod listing;
+mod new_file;
+mod policy;
+mod recovery_files;
+pub(crate) mod restore;
+mod runs;
 mod sink;
+mod times;
 mod volumes;
 
 use std::{
@@ -20,11 +33,12 @@ use protocol::{
     },
     wire::Resource,
 };
-use swarm_client::{Client, Error, context::file_beside, error::reason};
+use swarm_client::{Client, Error};
 use tokio::sync::oneshot;
 use tonic::{Code, Streaming, transport::Channel};
 
 use self::{
+    new_file::NewFile,
     sink::{BackupSink, Destination, incomplete, unwritable},
     volumes::WriterHandling,
 };
@@ -157,22 +171,12 @@ impl BackupJob<'_> {
 
     /// Writes a file, which gets its name only when it is complete, durable and verified.
     async fn write_to_file(&self, path: &Path) -> Result<Contents, Error> {
-        let failed = |error: io::Error| {
-            Error::Failed(format!("cannot write {}: {}", path.display(), reason(&error)))
-        };
-        if path.symlink_metadata().is_ok() {
-            return Err(failed(io::Error::other("the file already exists; choose another name")));
-        }
+        let file = NewFile::create(path)?;
+        self.write(Box::new(file.open()?)).await?;
+        file.sync()?;
 
-        let file = file_beside(path).map_err(failed)?;
-        self.write(Box::new(file.reopen().map_err(failed)?)).await?;
-        file.as_file().sync_all().map_err(failed)?;
-        let contents = self.verify(file.reopen().map_err(failed)?).await?;
-
-        let folder = file.path().parent().map(File::open);
-        file.persist_noclobber(path).map_err(|error| failed(error.error))?;
-        // A folder that cannot be read cannot be synced.
-        folder.into_iter().flatten().try_for_each(|folder| folder.sync_all()).map_err(failed)?;
+        let contents = self.verify(file.open()?).await?;
+        file.keep()?;
 
         text::print_line(format!("{}: {}, verified", path.display(), summary(&contents)))?;
         Ok(contents)

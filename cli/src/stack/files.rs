@@ -57,13 +57,18 @@ pub(crate) struct ProjectFiles {
 
 impl ProjectFiles {
     /// Adds the flags that follow a command to those that precede it.
-    pub(super) fn followed_by(mut self, later: Self) -> Self {
+    pub(crate) fn followed_by(mut self, later: Self) -> Self {
         self.file.extend(later.file);
         self.project_name = later.project_name.or(self.project_name);
         self.project_directory = later.project_directory.or(self.project_directory);
         self.selection.env_file.extend(later.selection.env_file);
         self.selection.profile.extend(later.selection.profile);
         self
+    }
+
+    /// Adds the `-p` that follows a command.
+    pub(crate) fn with_name(self, project_name: Option<String>) -> Self {
+        self.followed_by(Self { project_name, ..Self::default() })
     }
 
     /// Returns `swarmctl up` with these flags, for a remedy. Its paths are absolute, so that it works in any folder.
@@ -148,7 +153,7 @@ impl ProjectFiles {
     }
 
     /// Returns the name of the project. The files are read only if no flag gives it.
-    pub(super) fn project_name(&self) -> Result<String, Error> {
+    pub(crate) fn project_name(&self) -> Result<String, Error> {
         if let Some(name) = &self.project_name {
             return Ok(name.clone());
         }
@@ -165,6 +170,13 @@ impl ProjectFiles {
         };
 
         Ok(project.name().expect("a project has a name").to_owned())
+    }
+
+    /// Returns the name of the project, for a command that also works outside of one.
+    pub(crate) fn selected_name(&self) -> Result<Option<String>, Error> {
+        let has_project = self.has_project_name() || !matches!(self.outline(), Ok(None));
+
+        has_project.then(|| self.project_name()).transpose()
     }
 
     /// Reads the name of the project and the keys of its services, which are all inactive. `None` without a compose file.

@@ -7,7 +7,7 @@ mod create;
 mod layout;
 pub(crate) mod moves;
 mod page;
-mod restore;
+pub(crate) mod restore;
 #[cfg(test)]
 mod tests;
 mod usage;

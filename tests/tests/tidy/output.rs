@@ -4,7 +4,8 @@
 use crate::{assert_none, sources::sources};
 
 /// The files that may write output that is not escaped.
-const RAW_WRITERS: [(&str, &str); 11] = [
+const RAW_WRITERS: [(&str, &str); 12] = [
+    ("cli/src/backup/fetch.rs", "a dump for a pipe"),
     ("cli/src/backup/mod.rs", "a backup for a pipe"),
     ("cli/src/image/builder.rs", "the progress of a build"),
     ("cli/src/image/build_output.rs", "the output of a build"),

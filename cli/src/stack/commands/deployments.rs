@@ -50,8 +50,7 @@ pub(super) async fn status(
     files: ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
-    let has_project = files.has_project_name() || !matches!(files.outline(), Ok(None));
-    let project = has_project.then(|| files.project_name()).transpose()?;
+    let project = files.selected_name()?;
 
     status::run(connection.open().await?, flags, project.as_deref()).await
 }

@@ -1,9 +1,6 @@
 //! `swarmctl down` and `rm`: remove services of a project, clients before their databases.
 
-use std::{
-    collections::BTreeSet,
-    io::{self, IsTerminal},
-};
+use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
 use compose::{Dependencies, Stack};
@@ -28,7 +25,8 @@ use super::{
 };
 use crate::{
     connection::Connection,
-    image::{builder::Builder, push::blocking},
+    image::builder::Builder,
+    question::Question,
     stack::{
         command_runner::{self, CommandProgress},
         files::ProjectFiles,
@@ -286,16 +284,7 @@ async fn confirmed_volumes(
 
 /// Fails unless the user answers a question with yes. `remedy` is for a user without a terminal.
 async fn confirm_removal(question: &str, remedy: &str) -> Result<(), Error> {
-    if !io::stdin().is_terminal() {
-        return Err(Error::Failed(format!("nothing was removed: {remedy}")));
-    }
-
-    text::report_line(format!("{question} [y/N]"));
-    let answer = blocking(|| Ok(io::stdin().lines().next())).await?;
-    match answer {
-        Some(Ok(line)) if ["y", "yes"].contains(&line.trim().to_lowercase().as_str()) => Ok(()),
-        Some(_) | None => Err(Error::Failed("nothing was removed".to_owned())),
-    }
+    Question { text: question, refusal: "nothing was removed", remedy }.ask().await
 }
 
 fn image_names(

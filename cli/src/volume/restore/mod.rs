@@ -20,7 +20,7 @@ use swarm_client::{Client, Error};
 use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
-use self::archives::Archives;
+pub(crate) use self::archives::Archives;
 use crate::{connection::Connection, text};
 
 /// `volume restore`.
@@ -28,21 +28,31 @@ use crate::{connection::Connection, text};
 pub(crate) struct RestoreVolumes {
     /// Backup file written by `swarmctl cluster backup --volumes`
     file: PathBuf,
-    /// Restore only these volumes, and any lost volumes that the same tasks mount
-    volumes: Vec<String>,
     /// File with the passphrase of the backup
     #[arg(long, value_name = "PATH")]
     passphrase_file: PathBuf,
+    #[command(flatten)]
+    selection: VolumeSelection,
+}
+
+/// Which volumes of a backup are restored, and where to.
+#[derive(Args, Default)]
+pub(crate) struct VolumeSelection {
+    /// Restore only these volumes, and any lost volumes that the same tasks mount
+    pub(crate) volumes: Vec<String>,
     /// Node to restore to; with OLD=, only for the volumes that node OLD had [default: the original node, a node of the
     /// same name, or another suitable node]
     #[arg(long, value_name = "[OLD=]NODE")]
-    node: Vec<String>,
+    pub(crate) node: Vec<String>,
     /// Restore only the volumes that this node had, if replicas have separate data
     #[arg(long, value_name = "OLD")]
-    from: Option<String>,
+    pub(crate) from: Option<String>,
     /// Also restore volumes that already have data: their tasks are stopped, and the existing data is set aside
     #[arg(long)]
-    replace: bool,
+    pub(crate) replace: bool,
+    /// Whether the user has agreed that a name stands for the volumes of all replicas.
+    #[arg(skip)]
+    pub(crate) covers_all_replicas: bool,
 }
 
 /// The IDs of present nodes, by the IDs of nodes in the backup.
@@ -59,7 +69,7 @@ struct GroupOutcome {
 struct Restore<'r> {
     client: Client,
     archives: Archives,
-    flags: &'r RestoreVolumes,
+    flags: &'r VolumeSelection,
     plan: &'r RestorePlan,
     present: &'r VolumeCatalog,
     /// The nodes that the user has chosen.
@@ -70,22 +80,31 @@ struct Restore<'r> {
     filled: Vec<String>,
 }
 
-/// Restores each group that needs it. A group that fails does not keep the others from being restored.
-pub(super) async fn run(mut flags: RestoreVolumes, connection: &Connection) -> Result<(), Error> {
+pub(super) async fn run(flags: RestoreVolumes, connection: &Connection) -> Result<(), Error> {
     let passphrase = Passphrase::read(&flags.passphrase_file)
         .map_err(|error| Error::Failed(error.to_string()))?;
     let (catalog, archives) = Archives::open(&flags.file, passphrase)?;
-    report_omissions(&catalog, &flags.volumes);
 
-    let mut client = connection.open().await?;
+    restore(connection.open().await?, &catalog, archives, flags.selection).await
+}
+
+/// Restores each group that needs it. A group that fails does not keep the others from being restored.
+pub(crate) async fn restore(
+    mut client: Client,
+    catalog: &VolumeCatalog,
+    archives: Archives,
+    mut flags: VolumeSelection,
+) -> Result<(), Error> {
+    report_omissions(catalog, &flags.volumes);
+
     let present = present_catalog(&client).await?;
     for name in &mut flags.volumes {
-        *name = saved_name(name, &catalog, &present);
+        *name = saved_name(name, catalog, &present);
     }
-    let plan = plan_restore(&catalog, &select(&catalog, &flags)?, &flags.volumes, &present);
+    let plan = plan_restore(catalog, &select(catalog, &flags)?, &flags.volumes, &present);
     text::findings::print_all(&FindingCode::VolumeTransfer.for_each_of(&plan.notices));
 
-    let named_nodes = named_successors(&mut client, &catalog, &flags.node).await?;
+    let named_nodes = named_successors(&mut client, catalog, &flags.node).await?;
     let mut restore = Restore {
         client,
         archives,
@@ -101,7 +120,7 @@ pub(super) async fn run(mut flags: RestoreVolumes, connection: &Connection) -> R
     for group in &plan.groups {
         errors.extend(restore.take_turn(group).await.err());
     }
-    text::findings::print_all(&warn_of_mixed_data(&restore.filled, &catalog, &present));
+    text::findings::print_all(&warn_of_mixed_data(&restore.filled, catalog, &present));
 
     let wants_all = flags.volumes.is_empty() && flags.from.is_none();
     if wants_all && catalog.lacks_data_of_services() {
@@ -135,7 +154,7 @@ async fn present_catalog(client: &Client) -> Result<VolumeCatalog, Error> {
 /// Returns the groups that the names of volumes and `--from` select.
 fn select<'c>(
     catalog: &'c VolumeCatalog,
-    flags: &RestoreVolumes,
+    flags: &VolumeSelection,
 ) -> Result<Vec<&'c SavedGroup>, Error> {
     let mut groups: Vec<_> = catalog.groups.iter().collect();
     if let Some(old) = &flags.from {
@@ -154,7 +173,7 @@ fn select<'c>(
             )));
         }
         // The repair of one replica must not set the others back.
-        if flags.replace && nodes.len() > 1 {
+        if flags.replace && !flags.covers_all_replicas && nodes.len() > 1 {
             return Err(Error::usage(format!(
                 "the backup has volume {name} of {}: select one with --from",
                 nodes.join(", ")
@@ -356,7 +375,7 @@ impl Restore<'_> {
 fn report_new_beginning(
     subject: &str,
     group: &SavedGroup,
-    flags: &RestoreVolumes,
+    flags: &VolumeSelection,
 ) -> Result<(), Error> {
     let message = format!(
         "{subject} has new data, because its service has `sticky: prefer` and has started without \
@@ -392,14 +411,8 @@ mod tests {
         };
         let catalog =
             VolumeCatalog { groups: vec![group("w1"), group("w2")], ..Default::default() };
-        let mut flags = RestoreVolumes {
-            file: PathBuf::new(),
-            volumes: vec!["data".into()],
-            passphrase_file: PathBuf::new(),
-            node: Vec::new(),
-            from: None,
-            replace: true,
-        };
+        let mut flags =
+            VolumeSelection { volumes: vec!["data".into()], replace: true, ..Default::default() };
         assert!(select(&catalog, &flags).is_err());
 
         flags.from = Some("w2".into());
