@@ -110,13 +110,7 @@ impl VolumeCalls {
         let passing = pass_archive(archives, &sender, lease, before_end);
         let (set_aside, ()) = try_join(self.receive(request, receiver), passing).await?;
 
-        let Some(aside) = set_aside else { return Ok(None) };
-        let place = if aside.path.is_empty() {
-            format!("the volume {}", aside.name)
-        } else {
-            format!("in {}", aside.path)
-        };
-        Ok(Some(format!("the earlier files of {name} are now {place}")))
+        Ok(set_aside.map(|aside| describe_set_aside(&name, &aside)))
     }
 
     /// Returns the copy that a request fills. Without an executor, the node selects one.
@@ -138,6 +132,16 @@ impl VolumeCalls {
             ..Default::default()
         })
     }
+}
+
+/// Says where a node has put the earlier files of a volume.
+pub(super) fn describe_set_aside(name: &str, aside: &LocalVolume) -> String {
+    let place = if aside.path.is_empty() {
+        format!("the volume {}", aside.name)
+    } else {
+        format!("in {}", aside.path)
+    };
+    format!("the earlier files of {name} are now {place}")
 }
 
 /// Says where a volume was imported, and how its tasks get there if they are elsewhere.

@@ -32,10 +32,15 @@ mod transfers;
 pub use self::generators::Generators;
 pub use self::stack_chores::ChoreRunner;
 pub use self::{
+    backup::{
+        RepositoryServer, SnapshotOutcome, SnapshotProgress, SnapshotRequest, SnapshotRestore,
+        SourceAccess, StoredSnapshot, WriterHandling,
+    },
     binder::VolumeBinder,
     calls::VolumeCalls,
     folder_surveyor::FolderSurveyor,
     found_data::is_in_operation,
+    logic::backup::inventory::DataInventory,
     logic::backup::paths::lacks_data,
     logic::originals::{former_folders, keep_listed_originals, moved_paths_of_others},
     mover::VolumeMover,

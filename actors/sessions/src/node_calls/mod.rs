@@ -28,8 +28,8 @@ pub use self::{
     error::NodeCallError,
     fan_out::GatheredAnswer,
     requests::{
-        MeasureSpace, MeasureVolume, NodeRequest, PausedPart, ReceiveVolume, SendMode, SendPaused,
-        SendVolume,
+        MeasureSpace, MeasureVolume, NodeRequest, PausedPart, ReceiveVolume, RestoreVolume,
+        SendMode, SendPaused, SendVolume, SnapshotPart,
     },
 };
 use crate::exec::ExecBrokerHandle;
@@ -88,8 +88,8 @@ impl NodeCalls {
         self.open(view, node, request, stream::empty().boxed()).await
     }
 
-    /// Encodes a call as an exec session, and decodes the messages of that session.
-    async fn open<R: NodeRequest>(
+    /// Sends a node a request and then an archive, and returns its responses meanwhile.
+    pub async fn open<R: NodeRequest>(
         &self,
         view: &View,
         node: &NodeId,

@@ -2,14 +2,15 @@
 
 use std::convert::Infallible;
 
+use bytes::Bytes;
 use protocol::{
     exec::QUESTIONS_MAX,
     swarm::{
         ArchivePart, CompareFolderRequest, ExecStart, FolderComparison, FolderOriginal,
         GetUsageRequest, GetVitalsRequest, ListHttpRoutesRequest, ListLocalVolumesRequest,
         LocalVolume, MarkCopyRequest, NodeObjects, NodeUsage, NodeVitals, PauseReport, ProxyStatus,
-        RemoveLocalVolumeRequest, VolumeTransfer, exec_input::Input, exec_output::Output,
-        volume_transfer::Action,
+        RemoveLocalVolumeRequest, SnapshotOrder, SnapshotReport, SnapshotSource, VolumeTransfer,
+        exec_input::Input, exec_output::Output, volume_transfer::Action,
     },
 };
 
@@ -232,8 +233,81 @@ impl NodeRequest for ReceiveVolume {
     response!(Volume(LocalVolume));
 
     fn encode(self) -> Input {
+        Input::Transfer(self.into_transfer())
+    }
+}
+
+impl ReceiveVolume {
+    fn into_transfer(self) -> VolumeTransfer {
         let aside_name = self.aside_name.unwrap_or_default();
-        Input::Transfer(VolumeTransfer { aside_name, ..transfer(Action::Receive, self.volume) })
+        VolumeTransfer { aside_name, ..transfer(Action::Receive, self.volume) }
+    }
+}
+
+/// Has a node fill a volume from a snapshot.
+pub struct RestoreVolume {
+    pub target: ReceiveVolume,
+    pub source: SnapshotSource,
+}
+
+/// One message of a node that runs restic.
+pub enum SnapshotPart {
+    /// What restic sends to its repository.
+    Traffic(Bytes),
+    /// How many bytes the current step has worked through.
+    Progress(u64),
+    Pause(PauseReport),
+    Report(SnapshotReport),
+    /// The volume that has taken the earlier content of a restored one.
+    SetAside(Box<LocalVolume>),
+}
+
+impl SnapshotPart {
+    fn decode(output: Output) -> Option<Self> {
+        match output {
+            Output::Archive(part) => Some(Self::Traffic(part.data)),
+            Output::ByteCount(bytes) => Some(Self::Progress(bytes)),
+            Output::Pause(report) => Some(Self::Pause(report)),
+            Output::Snapshot(report) => Some(Self::Report(report)),
+            Output::Volume(volume) => Some(Self::SetAside(volume.into())),
+            Output::SessionId(_)
+            | Output::Credits(_)
+            | Output::Stdout(_)
+            | Output::Stderr(_)
+            | Output::ExitCode(_)
+            | Output::Failure(_)
+            | Output::Usage(_)
+            | Output::Proxy(_)
+            | Output::Folder(_)
+            | Output::Objects(_)
+            | Output::Vitals(_)
+            | Output::Original(_) => None,
+        }
+    }
+}
+
+impl NodeRequest for SnapshotOrder {
+    type Response = SnapshotPart;
+
+    fn encode(self) -> Input {
+        Input::Transfer(VolumeTransfer { snapshot: Some(self.into()), ..Default::default() })
+    }
+
+    fn decode(output: Output) -> Option<SnapshotPart> {
+        SnapshotPart::decode(output)
+    }
+}
+
+impl NodeRequest for RestoreVolume {
+    type Response = SnapshotPart;
+
+    fn encode(self) -> Input {
+        let source = Some(self.source.into());
+        Input::Transfer(VolumeTransfer { source, ..self.target.into_transfer() })
+    }
+
+    fn decode(output: Output) -> Option<SnapshotPart> {
+        SnapshotPart::decode(output)
     }
 }
 

@@ -1,20 +1,28 @@
-//! Fills the volumes of a group from the archives of a backup, and sends their tasks to them.
+//! Fills the volumes of a group from the archives of a backup or from snapshots of restic, and sends their tasks to them.
 
-use actors_sessions::{exec::HoldLease, node_calls::ReceiveVolume};
+use std::sync::Arc;
+
+use actors_sessions::{
+    exec::HoldLease,
+    node_calls::{ReceiveVolume, RestoreVolume},
+};
+use actors_state::store::Transaction;
 use futures_util::stream::BoxStream;
 use protocol::swarm::{
     ArchivePart, GroupPlacement, LocalVolume, RestoreGroupRequest, RestoreGroupResponse,
-    SavedVolume,
+    SavedVolume, SnapshotSource,
 };
 
+use super::relay::{NodeReport, RepositoryServer, SnapshotProgress};
 use crate::{
     control::Error,
     local_volumes::{
         calls::VolumeCalls,
+        import::describe_set_aside,
         logic::{
             backup::restore::{GroupRestore, is_ready, record_origin},
             folder_users, refused,
-            transfer::aside_name,
+            transfer::{aside_name, record_fill},
         },
     },
 };
@@ -24,6 +32,26 @@ const NODES_MAX: usize = 8;
 
 const UNFINISHED_ADVICE: &str =
     "if a volume is filled already, its tasks wait for the others: repeat the command";
+
+/// The snapshots from which a group is restored.
+pub struct SnapshotRestore {
+    /// In the order of the volumes of the group.
+    pub sources: Vec<SourceAccess>,
+    pub progress: Arc<SnapshotProgress>,
+}
+
+/// The way to the files of one volume.
+pub struct SourceAccess {
+    pub source: SnapshotSource,
+    pub server: RepositoryServer,
+}
+
+/// Where the files of a group come from.
+enum GroupContent {
+    /// They follow each other in the order of the group.
+    Archives(BoxStream<'static, ArchivePart>),
+    Snapshots(SnapshotRestore),
+}
 
 impl VolumeCalls {
     /// Says where a group would go, or that its tasks have the data already. Changes nothing.
@@ -41,11 +69,48 @@ impl VolumeCalls {
         self.while_leased(&lease, self.place(&restore, &request)).await
     }
 
-    /// Restores a group. Its users are bound to the new copies only when all of these are complete.
+    /// The same, but also fails while another transfer holds one of the volumes.
+    pub async fn place_free_group(
+        self,
+        request: RestoreGroupRequest,
+    ) -> Result<GroupPlacement, Error> {
+        let view = self.store.view();
+        let restore = GroupRestore::new(&view, request.group.clone().unwrap_or_default())?;
+
+        restore.homes.iter().try_for_each(|home| home.check_free(&view))?;
+        self.place_group(request).await
+    }
+
+    /// Restores a group from the archives of a client.
     pub async fn restore_group(
-        mut self,
+        self,
         request: RestoreGroupRequest,
         archives: BoxStream<'static, ArchivePart>,
+    ) -> Result<RestoreGroupResponse, Error> {
+        self.restore(request, GroupContent::Archives(archives), |_, _| Ok(())).await
+    }
+
+    /// Restores a group from snapshots. `record` joins the transaction that lets its tasks start, so that no later leader
+    /// restores the group again.
+    pub async fn restore_snapshots(
+        self,
+        request: RestoreGroupRequest,
+        snapshots: SnapshotRestore,
+        record: impl FnOnce(&mut Transaction, &RestoreGroupResponse) -> Result<(), Error>
+        + Send
+        + 'static,
+    ) -> Result<RestoreGroupResponse, Error> {
+        self.restore(request, GroupContent::Snapshots(snapshots), record).await
+    }
+
+    /// Restores a group. Its users are bound to the new copies only when all of these are complete.
+    async fn restore(
+        mut self,
+        request: RestoreGroupRequest,
+        content: GroupContent,
+        record: impl FnOnce(&mut Transaction, &RestoreGroupResponse) -> Result<(), Error>
+        + Send
+        + 'static,
     ) -> Result<RestoreGroupResponse, Error> {
         let lease = self.lease(&request.name)?;
         let restore =
@@ -62,7 +127,7 @@ impl VolumeCalls {
             }
 
             self.stop_users(&restore, &lease).await?;
-            self.receive_group(&restore, &target, archives, &lease).await
+            self.receive_group(&restore, &target, content, &lease).await
         };
         let mut warnings = self.while_leased(&lease, work).await?;
         let listed = self.find_with_paths(&target, &[], &restore.paths()).await?;
@@ -72,12 +137,17 @@ impl VolumeCalls {
         let message = format!("restored {} on {}", restore.saved.label(), placement.node_name);
         let names = restore.saved.names();
         let hold_id = lease.id.clone();
-        let node_id = target.clone();
-        self.write(move |tx| restore.commit(tx, &hold_id, &target, &listed)).await?;
+        let response = RestoreGroupResponse { node_id: target, message, warnings };
+        let committing = self.write(move |tx| {
+            restore.commit(tx, &hold_id, &response.node_id, &listed)?;
+            record(tx, &response)?;
+            Ok(response)
+        });
+        let response = committing.await?;
 
-        tracing::info!(volume = request.name, node_id, "local volume restored");
+        tracing::info!(volume = request.name, node_id = response.node_id, "local volume restored");
         self.wait_for_marks(&names).await;
-        Ok(RestoreGroupResponse { node_id, message, warnings })
+        Ok(response)
     }
 
     /// Compares a group with the copies that its users have now, and selects a node unless these are the saved ones.
@@ -195,18 +265,27 @@ impl VolumeCalls {
         &self,
         restore: &GroupRestore,
         target: &str,
-        mut archives: BoxStream<'static, ArchivePart>,
+        mut content: GroupContent,
         lease: &HoldLease,
     ) -> Result<Vec<String>, Error> {
         let mut notes = Vec::new();
-        for volume in &restore.saved.volumes {
+        for (position, volume) in restore.saved.volumes.iter().enumerate() {
             let request = ReceiveVolume {
                 volume: new_copy(volume, target),
                 aside_name: Some(aside_name(&volume.name, &lease.id)),
             };
             // The marks come late, so that a client which fails during the first archive leaves the tasks their data.
             let marking = Box::pin(self.mark_unfinished(restore, target, lease));
-            match self.receive_from_client(request, &mut archives, lease, marking).await {
+            let received = match &mut content {
+                GroupContent::Archives(archives) => {
+                    self.receive_from_client(request, archives, lease, marking).await
+                }
+                GroupContent::Snapshots(SnapshotRestore { sources, progress }) => {
+                    let access = sources.get(position).ok_or_else(Error::incomplete)?;
+                    self.receive_snapshot(request, access, progress, lease, marking).await
+                }
+            };
+            match received {
                 Ok(note) => notes.extend(note),
                 Err(error) => {
                     notes.insert(0, error.to_string());
@@ -222,6 +301,39 @@ impl VolumeCalls {
             }
         }
         Ok(notes)
+    }
+
+    /// Has a node fill a volume from a snapshot, and returns where its earlier files are. The node replaces nothing until
+    /// `before_end` has succeeded.
+    async fn receive_snapshot(
+        &self,
+        target: ReceiveVolume,
+        access: &SourceAccess,
+        progress: &SnapshotProgress,
+        lease: &HoldLease,
+        before_end: impl Future<Output = Result<(), Error>>,
+    ) -> Result<Option<String>, Error> {
+        let LocalVolume { name, node_id, .. } = target.volume.clone();
+        let filled = name.clone();
+        self.write(move |tx| record_fill(tx, &filled)).await?;
+
+        let request = RestoreVolume { target, source: access.source.clone() };
+        let mut call =
+            self.call_with_relay(&node_id, request, access.server.clone(), lease, progress).await?;
+        let Some(NodeReport::Snapshot(_)) = call.next_report().await? else {
+            return Err(refused("its node has not restored the snapshot"));
+        };
+
+        before_end.await?;
+        call.confirm_replacement().await;
+
+        let mut note = None;
+        while let Some(report) = call.next_report().await? {
+            if let NodeReport::SetAside(aside) = report {
+                note = Some(describe_set_aside(&name, &aside));
+            }
+        }
+        Ok(note)
     }
 
     async fn mark_unfinished(

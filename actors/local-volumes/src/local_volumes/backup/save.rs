@@ -43,6 +43,13 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
 const RESTART_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// What a node has of the volumes and paths of a group.
+pub(super) struct SavableCopies {
+    pub(super) copies: Vec<LocalVolume>,
+    /// Those that are left out.
+    pub(super) omissions: Vec<BackupOmission>,
+}
+
 impl VolumeCalls {
     /// Returns the groups that a backup should get, and the mounts that it cannot get.
     pub fn list_groups(&self, request: ListGroupsRequest) -> VolumeCatalog {
@@ -70,17 +77,12 @@ impl VolumeCalls {
 
         let mut names = vec![request.name.clone()];
         names.extend_from_slice(&request.other_names);
-        let mut written = if request.with_project_paths {
-            paths::savable(&self.store.view())
-        } else {
-            Vec::new()
-        };
-        written.retain(|path| path.node_id == request.node_id && names.contains(&path.name()));
-        names.retain(|name| written.iter().all(|path| path.name() != *name));
+        let SavableCopies { copies, omissions } =
+            self.find_savable(&request.node_id, names, request.with_project_paths, mode).await?;
+        for omission in omissions {
+            send(&parts, Content::Omission(omission)).await?;
+        }
 
-        let mut copies = self.copies_to_save(&request.node_id, &names, mode, &parts).await?;
-        copies.extend(self.paths_to_save(&request.node_id, &written, &parts).await?);
-        copies.iter().try_for_each(|copy| check_restored(&self.store.view(), copy))?;
         if !request.stop || copies.is_empty() {
             return self
                 .while_leased(&lease, self.send_archives(copies, mode, &lease, &parts))
@@ -143,18 +145,28 @@ impl VolumeCalls {
         lease: &HoldLease,
         parts: &mpsc::Sender<VolumePart>,
     ) -> Result<(), Error> {
+        // The warnings in the catalog are from before the first stop, whose member may still be starting.
+        for warning in outage_warnings(&self.store.view(), group, "backup") {
+            self.while_leased(lease, send_notice(parts, warning)).await?;
+        }
+
+        let sending = self.send_archives(copies, SendMode::Exact, lease, parts);
+        self.while_stopped(group, lease, sending).await
+    }
+
+    /// Stops the tasks of a group for the time of `reading`, and waits until they run again.
+    pub(super) async fn while_stopped<T>(
+        &self,
+        group: &VolumeGroup,
+        lease: &HoldLease,
+        reading: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
         let running_before = self.running_count(group);
         let work = async {
-            // The warnings in the catalog are from before the first stop, whose member may still be starting.
-            let warnings = outage_warnings(&self.store.view(), group, "backup");
-            for warning in warnings {
-                send_notice(parts, warning).await?;
-            }
-
             self.stop_tasks_in_turn(&group.for_reading(), lease).await?;
-            self.send_archives(copies, SendMode::Exact, lease, parts).await
+            reading.await
         };
-        self.while_leased(lease, work).await?;
+        let result = self.while_leased(lease, work).await?;
         self.resume_tasks(group.clone(), lease).await?;
 
         // The next group may be that of another replica, and the replicas must not all be down at once.
@@ -162,7 +174,7 @@ impl VolumeCalls {
         while self.running_count(group) < running_before && began.elapsed() < RESTART_TIMEOUT {
             sleep(RESTART_POLL_INTERVAL).await;
         }
-        Ok(())
+        Ok(result)
     }
 
     fn running_count(&self, group: &VolumeGroup) -> usize {
@@ -170,13 +182,33 @@ impl VolumeCalls {
         tasks.iter().filter(|task| task.is_running()).count()
     }
 
-    /// Asks the node for the volumes of a request, and tells the client which of them are left out.
+    /// Asks a node for the volumes and paths with these names, and checks that they are the bound ones.
+    pub(super) async fn find_savable(
+        &self,
+        node: &str,
+        mut names: Vec<String>,
+        with_project_paths: bool,
+        mode: SendMode,
+    ) -> Result<SavableCopies, Error> {
+        let mut written =
+            if with_project_paths { paths::savable(&self.store.view()) } else { Vec::new() };
+        written.retain(|path| path.node_id == node && names.contains(&path.name()));
+        names.retain(|name| written.iter().all(|path| path.name() != *name));
+
+        let mut omissions = Vec::new();
+        let mut copies = self.copies_to_save(node, &names, mode, &mut omissions).await?;
+        copies.extend(self.paths_to_save(node, &written, &mut omissions).await?);
+        copies.iter().try_for_each(|copy| check_restored(&self.store.view(), copy))?;
+        Ok(SavableCopies { copies, omissions })
+    }
+
+    /// Asks the node for the volumes of a request, and notes which of them are left out.
     async fn copies_to_save(
         &self,
         node: &str,
         names: &[String],
         mode: SendMode,
-        parts: &mpsc::Sender<VolumePart>,
+        omissions: &mut Vec<BackupOmission>,
     ) -> Result<Vec<LocalVolume>, Error> {
         // A new copy gets its identity first, so that a restore can tell that the copy has survived.
         self.wait_for_marks(names).await;
@@ -193,40 +225,35 @@ impl VolumeCalls {
             };
             match selected {
                 Ok(selected) => copies.extend(selected),
-                Err(omission) => send(parts, Content::Omission(omission)).await?,
+                Err(omission) => omissions.push(omission),
             }
         }
 
         for copy in &copies {
             check_source(&view, copy, SendMode::Live)?;
             if let Some(message) = catalog::describe_lost_data(&view, copy) {
-                let omission = BackupOmission { message, ..Default::default() };
-                send(parts, Content::Omission(omission)).await?;
+                omissions.push(BackupOmission { message, ..Default::default() });
             }
         }
         Ok(copies)
     }
 
-    /// Asks the node for paths of projects. Returns those that have their data, and tells the client of the others.
+    /// Asks the node for paths of projects. Returns those that have their data, and notes the others.
     async fn paths_to_save(
         &self,
         node: &str,
         written: &[ProjectPath],
-        parts: &mpsc::Sender<VolumePart>,
+        omissions: &mut Vec<BackupOmission>,
     ) -> Result<Vec<LocalVolume>, Error> {
         let mut found = self.find_with_paths(node, &[], written).await?;
 
         let view = self.store.view();
         let missing =
             written.iter().filter(|path| found.iter().all(|copy| copy.name != path.name()));
-        let mut omissions = Vec::from_iter(missing.map(|path| paths::missing(&view, path)));
+        omissions.extend(missing.map(|path| paths::missing(&view, path)));
 
         let replaced = found.extract_if(.., |copy| paths::lacks_data(copy));
         omissions.extend(replaced.filter_map(|copy| paths::replaced(&view, &copy)));
-
-        for omission in omissions {
-            send(parts, Content::Omission(omission)).await?;
-        }
         Ok(found)
     }
 
@@ -255,7 +282,7 @@ impl VolumeCalls {
     }
 }
 
-fn reach_of_stop(with_project_paths: bool) -> Reach {
+pub(super) fn reach_of_stop(with_project_paths: bool) -> Reach {
     if with_project_paths { Reach::Data } else { Reach::Volumes }
 }
 

@@ -6,6 +6,7 @@ use actors_loops::orchestrator::task::is_global;
 use actors_placement::bindings::{MAIN, copies, of_volume, record, users_on};
 use actors_state::store::View;
 use protocol::{
+    objects::Service,
     swarm::{
         BackupOmission, CopyFault, LocalVolume, ProjectPath, SavedGroup, SavedVolume,
         VolumeBinding, VolumeCatalog, copy_expectation::Phase,
@@ -19,9 +20,32 @@ use crate::local_volumes::logic::{
     group::{Reach, VolumeGroup},
 };
 
+const ABSENT_NODE: &str = "the node is down or removed";
+
 /// Returns the groups of all bound copies and of these paths, and the other mounts of services.
 pub(crate) fn plan(view: &View, written: &[ProjectPath]) -> VolumeCatalog {
     let mut catalog = VolumeCatalog::default();
+
+    for group in all_groups(view, written) {
+        if is_present(view, &group.node_id) {
+            catalog.groups.push(group);
+            continue;
+        }
+        catalog.omissions.extend(group.volumes.iter().map(|volume| match volume.project_path() {
+            Some(path) => paths::unreachable(view, path),
+            None => absent(view, &volume.name, &group.node_id, ABSENT_NODE),
+        }));
+    }
+
+    for service in view.services() {
+        catalog.omissions.extend(unsaved_mounts(view, service, written));
+    }
+    catalog
+}
+
+/// Returns the groups of all bound copies and of these paths, whatever the state of their nodes.
+pub(super) fn all_groups(view: &View, written: &[ProjectPath]) -> Vec<SavedGroup> {
+    let mut groups = Vec::new();
     let mut planned = BTreeSet::new();
 
     let of_volumes = bound_copies(view).map(|(volume, node)| (volume.to_owned(), node));
@@ -33,26 +57,38 @@ pub(crate) fn plan(view: &View, written: &[ProjectPath]) -> VolumeCatalog {
 
         let mut group = group_around(view, &first, &node, written);
         group.volumes.retain(|volume| planned.insert((volume.name.clone(), node.clone())));
-
-        if view.node(&node.as_str().into()).is_some_and(|node| node.status.state() != State::Down) {
-            catalog.groups.push(group);
-            continue;
-        }
-        catalog.omissions.extend(group.volumes.iter().map(|volume| match volume.project_path() {
-            Some(path) => paths::unreachable(view, path),
-            None => absent(view, &volume.name, &node, "the node is down or removed"),
-        }));
+        groups.push(group);
     }
+    groups
+}
 
-    for service in view.services() {
-        let of_its_node =
-            written.iter().filter(|path| service.spec.required_node() == Some(&path.node_id));
+/// Returns the mounts of a service that are neither bound volumes nor among these paths.
+pub(super) fn unsaved_mounts(
+    view: &View,
+    service: &Service,
+    written: &[ProjectPath],
+) -> Vec<BackupOmission> {
+    let of_its_node =
+        written.iter().filter(|path| service.spec.required_node() == Some(&path.node_id));
 
-        let mut omissions = unsaved::of_service(view, service);
-        omissions.retain(|omitted| !of_its_node.clone().any(|path| path.provides(&omitted.source)));
-        catalog.omissions.extend(omissions);
-    }
-    catalog
+    let mut omissions = unsaved::of_service(view, service);
+    omissions.retain(|omitted| !of_its_node.clone().any(|path| path.provides(&omitted.source)));
+    omissions
+}
+
+/// Returns an omission for each volume of a group whose node is down or removed, and `None` for any other group. Only the
+/// data of deployed services counts as needed.
+pub(crate) fn of_absent_node(view: &View, group: &SavedGroup) -> Option<Vec<BackupOmission>> {
+    let omit = |volume: &SavedVolume| match volume.project_path() {
+        Some(path) => paths::lost(view, path, ABSENT_NODE),
+        None => absent(view, &volume.name, &group.node_id, ABSENT_NODE),
+    };
+
+    (!is_present(view, &group.node_id)).then(|| group.volumes.iter().map(omit).collect())
+}
+
+fn is_present(view: &View, node: &str) -> bool {
+    view.node(&node.into()).is_some_and(|node| node.status.state() != State::Down)
 }
 
 fn group_around(view: &View, first: &str, node: &str, written: &[ProjectPath]) -> SavedGroup {
@@ -156,12 +192,7 @@ pub(crate) fn describe_lost_data(view: &View, copy: &LocalVolume) -> Option<Stri
 
 /// Returns the entry of the catalog for a copy.
 pub(crate) fn entry(view: &View, copy: &LocalVolume, archive_id: String) -> SavedVolume {
-    let bound = of_volume(view, &copy.name).filter(|(_, binding)| binding.node_id == copy.node_id);
-    // A path may have become a volume by the time of its restore.
-    let users = match copy.project_path {
-        Some(_) => vec![MAIN.to_owned()],
-        None => bound.map(|(user, _)| user.to_owned()).collect(),
-    };
+    let users = users_of(view, &copy.name, &copy.node_id, copy.project_path.is_some());
 
     SavedVolume {
         name: copy.name.clone(),
@@ -170,6 +201,17 @@ pub(crate) fn entry(view: &View, copy: &LocalVolume, archive_id: String) -> Save
         archive_bytes: 0,
         archive_id,
     }
+}
+
+/// Returns the users that are bound to a volume on a node.
+pub(super) fn users_of(view: &View, volume: &str, node: &str, is_path: bool) -> Vec<String> {
+    // A path may have become a volume by the time of its restore.
+    if is_path {
+        return vec![MAIN.to_owned()];
+    }
+
+    let bound = of_volume(view, volume).filter(|(_, binding)| binding.node_id == node);
+    bound.map(|(user, _)| user.to_owned()).collect()
 }
 
 /// Reports a bound copy that is out of reach. That fails the backup only if a service expects data in the copy, so that

@@ -115,7 +115,7 @@ fn cause_of_replacement(view: &View, copy: &LocalVolume) -> String {
     )
 }
 
-fn lost(view: &View, path: &ProjectPath, cause: &str) -> BackupOmission {
+pub(super) fn lost(view: &View, path: &ProjectPath, cause: &str) -> BackupOmission {
     let is_dispensable = !has_server(view, path);
 
     BackupOmission { is_dispensable, ..omission(view, path, cause) }
