@@ -32,7 +32,7 @@ use protocol::id::NodeId;
 
 use super::meter::NodeMeter;
 use crate::{
-    backups::traits::SharedBackupStorage,
+    backups::{BackupContext, BackupKeeper, traits::SharedBackupStorage},
     http::{CertificateKeeper, traits::SharedAuthorities},
     local_volumes::{
         ChoreRunner, FolderSurveyor, OriginalKeeper, VolumeBinder, VolumeMover, VolumeSurveyor,
@@ -203,6 +203,7 @@ impl LeaderLoops {
         });
         let network_broker = store_child(&tree, "network-broker", store, NetworkBroker::new);
         start_certificate_keeper(&tree, store, dependencies);
+        start_backup_keeper(&tree, store, dependencies);
 
         // An agent that reaches the dispatcher also finds the brokers.
         dispatcher_handle.network_broker().attach(network_broker.clone());
@@ -288,6 +289,19 @@ fn start_certificate_keeper(tree: &Tree, store: &Store, dependencies: &LeaderDep
 
     store_child(tree, "certificates", store, move |store, own| {
         CertificateKeeper::new(store, clock.clone(), authorities.clone(), nodes.clone(), own)
+    });
+}
+
+/// Starts the actor that makes backups and carries out restores, if the manager has a way to their destination.
+fn start_backup_keeper(tree: &Tree, store: &Store, dependencies: &LeaderDependencies) {
+    let Some(storage) = dependencies.backup_storage.clone() else { return };
+    let broker = dependencies.dispatcher_handle.exec_broker().clone();
+    let context =
+        BackupContext::new(store.clone(), broker, storage, dependencies.environment.clone());
+    let leader = dependencies.node_id.clone();
+
+    tree.child_with_address("backups", move |_, own| {
+        BackupKeeper::new(context.clone(), leader.clone(), own)
     });
 }
 

@@ -11,6 +11,7 @@ mod backup;
 mod ca;
 mod change_request;
 mod changes;
+mod cluster_backups;
 mod conditions;
 mod control;
 mod demotion;
@@ -69,8 +70,9 @@ use node_transport::{
 use protocol::{
     swarm::{
         advisor_server::AdvisorServer, changes_server::ChangesServer,
-        conditions_server::ConditionsServer, diagnostics_server::DiagnosticsServer,
-        doubt_server::DoubtServer, exec_broker_server::ExecBrokerServer, exec_server::ExecServer,
+        cluster_backups_server::ClusterBackupsServer, conditions_server::ConditionsServer,
+        diagnostics_server::DiagnosticsServer, doubt_server::DoubtServer,
+        exec_broker_server::ExecBrokerServer, exec_server::ExecServer,
         extensions_server::ExtensionsServer, folder_merges_server::FolderMergesServer,
         ingress_server::IngressServer, local_volumes_server::LocalVolumesServer,
         networks_server::NetworksServer, permissions_server::PermissionsServer,
@@ -226,6 +228,14 @@ impl Services {
             .add_service(limited!(RaftMembershipServer::new(self.membership.clone())))
     }
 
+    fn cluster_backups(&self) -> cluster_backups::ClusterBackupService {
+        cluster_backups::ClusterBackupService {
+            control: self.control.clone(),
+            exec: self.exec.clone(),
+            storage: self.backup_storage.clone(),
+        }
+    }
+
     fn shared_routes(&self) -> Routes {
         let control = ControlServer::new(self.control.clone());
         let stack_calls = Arc::new(stacks::StackCalls::new(self.control.clone()));
@@ -250,8 +260,10 @@ impl Services {
             control: self.control.clone(),
             watch: self.watch.clone(),
         });
+        let cluster_backups = ClusterBackupsServer::new(self.cluster_backups());
 
         task_list::routes(self.control.clone())
+            .add_service(limited!(cluster_backups).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(control).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(viewer).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(updates))

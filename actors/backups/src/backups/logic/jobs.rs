@@ -1,0 +1,116 @@
+//! Reads and writes the stored restore jobs.
+
+use std::collections::BTreeSet;
+
+use actors_control::control::Error;
+use actors_state::store::{Transaction, View};
+use protocol::{
+    backups::DAY,
+    swarm::{BackupSnapshot, RestoreJob, RestoreStep, SavedGroup, restore_step::Outcome},
+};
+
+use super::{records, refused};
+
+/// How long an ended job is kept, for operators whose client was lost.
+const RETENTION_TIME: i64 = DAY;
+
+/// Returns the jobs with pending steps, the oldest first.
+pub fn open(view: &View) -> Vec<RestoreJob> {
+    let mut jobs = Vec::from_iter(view.all_states::<RestoreJob>().filter(RestoreJob::is_open));
+    jobs.sort_by_key(|job| job.began_at);
+    jobs
+}
+
+/// Returns the IDs of the jobs to delete.
+pub fn expired(view: &View, now: i64) -> Vec<String> {
+    let ended = view.all_states::<RestoreJob>().filter(|job| !job.is_open());
+    ended.filter(|job| now - job.began_at > RETENTION_TIME).map(|job| job.id).collect()
+}
+
+/// Returns the repositories that the pending steps of some jobs read.
+pub fn repositories(jobs: &[RestoreJob]) -> BTreeSet<String> {
+    let sources = jobs.iter().flat_map(pending_steps).flat_map(|step| &step.sources);
+    sources.map(|source| source.repository.clone()).collect()
+}
+
+fn pending_steps(job: &RestoreJob) -> impl Iterator<Item = &RestoreStep> {
+    job.steps.iter().filter(|step| step.outcome() == Outcome::Pending)
+}
+
+/// Stores a new job. If an open job restores the same snapshots into the same places, it is returned instead.
+pub fn start(tx: &mut Transaction, job: RestoreJob) -> Result<RestoreJob, Error> {
+    let names_of =
+        |step: &RestoreStep| step.group.as_ref().map(SavedGroup::names).unwrap_or_default();
+
+    for earlier in open(tx) {
+        let is_same = |step: &RestoreStep| {
+            earlier
+                .steps
+                .iter()
+                .any(|other| other.sources == step.sources && names_of(other) == names_of(step))
+        };
+        if !job.steps.is_empty() && job.steps.iter().all(is_same) {
+            return Ok(earlier);
+        }
+
+        let pending = BTreeSet::from_iter(pending_steps(&earlier).flat_map(names_of));
+        if let Some(name) = job.steps.iter().flat_map(names_of).find(|name| pending.contains(name))
+        {
+            return Err(refused(format!(
+                "another restore of {name} is in progress: wait for its end"
+            )));
+        }
+    }
+
+    // From now on, no run of these sets deletes a snapshot.
+    for source in job.steps.iter().flat_map(|step| &step.sources) {
+        let key = records::snapshot_key(&source.repository, &source.snapshot_id);
+        if tx.state_version::<BackupSnapshot>(&key).is_none() {
+            return Err(refused("a snapshot has just expired: try again"));
+        }
+    }
+
+    tx.put_state(&job.id, &job)?;
+    Ok(job)
+}
+
+/// Changes a job, unless it is removed.
+pub fn edit(
+    tx: &mut Transaction,
+    id: &str,
+    change: impl FnOnce(&mut RestoreJob),
+) -> Result<(), Error> {
+    let Some(mut job) = tx.state::<RestoreJob>(id) else { return Ok(()) };
+
+    change(&mut job);
+    Ok(tx.put_state(id, &job)?)
+}
+
+/// Records the outcome of a step. Fails if it has one already, so that no step takes effect twice.
+pub fn finish_step(
+    tx: &mut Transaction,
+    id: &str,
+    position: usize,
+    finished: RestoreStep,
+) -> Result<(), Error> {
+    let job = tx.state::<RestoreJob>(id).unwrap_or_default();
+    if job.steps.get(position).is_none_or(|step| step.outcome() != Outcome::Pending) {
+        return Err(refused("this step of the restore has ended already"));
+    }
+
+    edit(tx, id, |job| {
+        job.steps[position] = finished;
+        job.activity.clear();
+    })
+}
+
+/// Returns the node to which an earlier step has taken data of the same node, so that such data stays together.
+pub fn preferred_node(job: &RestoreJob, step: &RestoreStep) -> String {
+    let node_of = |step: &RestoreStep| step.group.as_ref().map(|group| group.node_id.clone());
+    let mut restored = job.steps.iter().filter(|other| other.outcome() == Outcome::Restored);
+
+    restored
+        .find(|other| node_of(other) == node_of(step))
+        .map(|other| other.node_id.clone())
+        .unwrap_or_default()
+}

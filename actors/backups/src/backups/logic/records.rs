@@ -1,0 +1,227 @@
+//! Reads and writes the record of backups: the sets with their items, and the snapshots.
+
+use actors_control::control::Error;
+use actors_state::store::{Transaction, View};
+use protocol::{
+    backups::{CLUSTER_REPOSITORY, DAY},
+    swarm::{BackupItem, BackupSet, BackupSnapshot, backup_item::Kind},
+};
+
+use super::plan::{BackupPlan, PlannedSet};
+
+/// The outcome of one attempt to save some items together.
+#[derive(Clone, Debug, Default)]
+pub struct Attempt {
+    /// Those of all its items.
+    pub keys: Vec<String>,
+    pub began_at: i64,
+    /// It has all items apart from the omitted ones.
+    pub snapshot: Option<BackupSnapshot>,
+    /// The ID of a snapshot that was stored, but lacks files.
+    pub worthless_id: Option<String>,
+    pub failure: Option<String>,
+    /// Why a brief pause is not enough for the items.
+    pub obstacle: Option<String>,
+    /// The keys of the items that were left out, each with its reason.
+    pub omissions: Vec<(String, String)>,
+    pub has_interrupted: bool,
+    pub paused_milliseconds: u64,
+}
+
+pub fn snapshot_key(repository: &str, id: &str) -> String {
+    format!("{repository}/{id}")
+}
+
+/// Returns the snapshots of a set, the newest first.
+pub fn snapshots_of(view: &View, repository: &str) -> Vec<BackupSnapshot> {
+    let stored = view.states::<BackupSnapshot>(&snapshot_key(repository, ""));
+
+    let mut snapshots = Vec::from_iter(stored.filter_map(|(key, _)| view.state(key)));
+    snapshots.sort_by_key(|snapshot: &BackupSnapshot| -snapshot.taken_at);
+    snapshots
+}
+
+pub fn has_snapshots(view: &View, repository: &str) -> bool {
+    view.states::<BackupSnapshot>(&snapshot_key(repository, "")).next().is_some()
+}
+
+/// Returns the repositories whose sets say that a step is in progress.
+pub fn with_activity(view: &View) -> Vec<String> {
+    let active = view.all_states::<BackupSet>().filter(|set| !set.activity.is_empty());
+    active.map(|set| set.repository()).collect()
+}
+
+/// Changes a set, unless it is removed.
+pub fn edit_set(
+    tx: &mut Transaction,
+    repository: &str,
+    change: impl FnOnce(&mut BackupSet),
+) -> Result<(), Error> {
+    let Some(stored) = tx.state::<BackupSet>(repository) else { return Ok(()) };
+
+    let mut set = stored.clone();
+    change(&mut set);
+    if set != stored {
+        tx.put_state(repository, &set)?;
+    }
+    Ok(())
+}
+
+/// Returns the listings of the sets that [`update_set`] would change. A set that the plan lacks has an empty listing.
+pub fn outdated_sets(view: &View, plan: &BackupPlan, now: i64) -> Vec<BackupSet> {
+    let mut listings = Vec::from_iter(plan.sets.values().map(PlannedSet::listing));
+
+    let ended =
+        view.all_states::<BackupSet>().filter(|set| !plan.sets.contains_key(&set.repository()));
+    listings.extend(ended.map(|BackupSet { kind, name, .. }| BackupSet {
+        kind,
+        name,
+        ..Default::default()
+    }));
+
+    listings.retain(|listing| updated(view, listing, now) != view.state(&listing.repository()));
+    listings
+}
+
+/// Gives a stored set the items of a listing.
+pub fn update_set(tx: &mut Transaction, listing: &BackupSet, now: i64) -> Result<(), Error> {
+    let repository = listing.repository();
+
+    match updated(tx, listing, now) {
+        Some(set) => Ok(tx.put_state(&repository, &set)?),
+        None => Ok(tx.remove_state::<BackupSet>(&repository)?),
+    }
+}
+
+/// Returns a stored set with the items of a listing, which keep their history; `None` if nothing is left of the set.
+fn updated(view: &View, listing: &BackupSet, now: i64) -> Option<BackupSet> {
+    let repository = listing.repository();
+    let stored = view.state::<BackupSet>(&repository).unwrap_or_else(|| listing.clone());
+
+    let with_history = |listed: &BackupItem| {
+        let known =
+            stored.items.iter().find(|item| item.key == listed.key && item.first_seen_at > 0);
+        match known {
+            Some(known) => BackupItem {
+                label: listed.label.clone(),
+                node_name: listed.node_name.clone(),
+                ..known.clone()
+            },
+            None => BackupItem { first_seen_at: now, ..listed.clone() },
+        }
+    };
+    let items = Vec::from_iter(listing.items.iter().map(with_history));
+
+    let has_content = !items.is_empty() || !listing.unsaved.is_empty();
+    let has_stored_data = !stored.expired_ids.is_empty() || has_snapshots(view, &repository);
+    (has_content || has_stored_data).then(|| BackupSet {
+        items,
+        unsaved: listing.unsaved.clone(),
+        ..stored
+    })
+}
+
+/// Records an attempt. A new snapshot makes the state of the cluster due, so that the destination gets a copy of its record.
+pub fn record_attempt(
+    tx: &mut Transaction,
+    repository: &str,
+    attempt: &Attempt,
+) -> Result<(), Error> {
+    if tx.state::<BackupSet>(repository).is_none() {
+        return Ok(());
+    }
+
+    edit_set(tx, repository, |set| {
+        let attempted = set.items.iter_mut().filter(|item| attempt.keys.contains(&item.key));
+        attempted.for_each(|item| attempt.apply_to(item));
+        set.expired_ids.extend(attempt.worthless_id.clone());
+    })?;
+
+    let Some(snapshot) = &attempt.snapshot else { return Ok(()) };
+    tx.put_state(&snapshot_key(repository, &snapshot.id), snapshot)?;
+    if repository != CLUSTER_REPOSITORY {
+        edit_set(tx, CLUSTER_REPOSITORY, |state| state.requested_run += 1)?;
+    }
+    Ok(())
+}
+
+impl Attempt {
+    fn apply_to(&self, item: &mut BackupItem) {
+        item.attempted_at = self.began_at;
+        if self.has_interrupted {
+            item.interrupted_at = self.began_at;
+        }
+
+        if let Some(failure) = &self.failure {
+            item.failure.clone_from(failure);
+            item.omission.clear();
+            return;
+        }
+        if let Some((_, omission)) = self.omissions.iter().find(|(key, _)| *key == item.key) {
+            item.omission.clone_from(omission);
+            item.failure.clear();
+            return;
+        }
+
+        // The time without data does not count against an item that has just got some.
+        if !item.omission.is_empty() && item.saved_at == 0 {
+            item.first_seen_at = self.began_at;
+        }
+        item.omission.clear();
+        if item.kind() == Kind::Data {
+            item.nightly_reason = self.obstacle.clone().unwrap_or_default();
+        }
+
+        if let Some(snapshot) = &self.snapshot {
+            item.saved_at = snapshot.taken_at;
+            item.paused_milliseconds = self.paused_milliseconds;
+        }
+
+        // An obstacle by day leaves the failure of the last night as it is.
+        if self.began_at - item.saved_at < DAY {
+            item.failure.clear();
+        }
+    }
+}
+
+/// Takes snapshots off the record. They are deleted when their repository is next cleaned.
+pub fn expire(tx: &mut Transaction, repository: &str, ids: &[String]) -> Result<(), Error> {
+    for id in ids {
+        tx.remove_state::<BackupSnapshot>(&snapshot_key(repository, id))?;
+    }
+    edit_set(tx, repository, |set| set.expired_ids.extend_from_slice(ids))?;
+
+    // The record at the destination must not list what is about to be deleted.
+    if repository != CLUSTER_REPOSITORY {
+        edit_set(tx, CLUSTER_REPOSITORY, |state| state.requested_run += 1)?;
+    }
+    Ok(())
+}
+
+/// Removes some of the records, which belong to an earlier destination. Returns whether any are left.
+pub fn forget_some(tx: &mut Transaction, count: usize) -> Result<bool, Error> {
+    let snapshots = tx.states::<BackupSnapshot>("").map(|(key, _)| key.to_owned());
+    let snapshots = Vec::from_iter(snapshots.take(count));
+    let sets =
+        Vec::from_iter(tx.states::<BackupSet>("").map(|(key, _)| key.to_owned()).take(count));
+
+    snapshots.iter().try_for_each(|key| tx.remove_state::<BackupSnapshot>(key))?;
+    sets.iter().try_for_each(|key| tx.remove_state::<BackupSet>(key))?;
+    Ok(snapshots.len() == count || sets.len() == count)
+}
+
+/// Asks for a run of some sets. Returns the number of each request, by its repository.
+pub fn request_runs(
+    tx: &mut Transaction,
+    repositories: Vec<String>,
+) -> Result<Vec<(String, u64)>, Error> {
+    let mut numbers = Vec::new();
+
+    for repository in repositories {
+        edit_set(tx, &repository, |set| {
+            set.requested_run += 1;
+            numbers.push((repository.clone(), set.requested_run));
+        })?;
+    }
+    Ok(numbers)
+}

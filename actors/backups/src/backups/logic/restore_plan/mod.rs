@@ -1,0 +1,97 @@
+//! Turns the request for a restore into steps, each of which fills volumes that are mounted together.
+
+mod copies;
+mod lost;
+mod services;
+
+use actors_control::control::Error;
+use actors_state::store::View;
+use protocol::{
+    restore_plan::plan_restore,
+    swarm::{
+        BackupSettings, PlannedRestore, RestoreRequest, RestoreSource, RestoreStep, SavedVolume,
+        VolumeCatalog, restore_request::Scope,
+    },
+};
+
+use super::{
+    plan::BackupPlan,
+    selection::{Choice, History},
+};
+
+/// What the planning of one restore works with.
+struct Planner<'p> {
+    view: &'p View,
+    present: BackupPlan,
+    history: History,
+    /// What is found so far.
+    plan: PlannedRestore,
+}
+
+/// Plans a restore from the record alone.
+pub fn plan(
+    view: &View,
+    settings: &BackupSettings,
+    request: &RestoreRequest,
+) -> Result<PlannedRestore, Error> {
+    let at = if request.confirmed_at > 0 { request.confirmed_at } else { request.at };
+    let mut planner = Planner {
+        view,
+        present: BackupPlan::of(view, settings),
+        history: History::until(view, at),
+        plan: PlannedRestore::default(),
+    };
+
+    match request.scope.as_ref().ok_or_else(Error::incomplete)? {
+        Scope::Services(services) => planner.plan_services(services)?,
+        Scope::LostNodeId(node) => planner.plan_lost_data(Some(node))?,
+        Scope::AllLostData(_) => planner.plan_lost_data(None)?,
+    }
+
+    let mut plan = planner.plan;
+    for step in &mut plan.steps {
+        let home = step.group.as_ref().map_or("", |group| &group.node_id);
+        step.node_id = request.successors.get(home).cloned().unwrap_or_default();
+    }
+    let sources = plan.steps.iter().flat_map(|step| &step.sources);
+    plan.at = sources.map(|source| source.taken_at).max().unwrap_or(at);
+    Ok(plan)
+}
+
+/// Whether a restore sets present data aside. Otherwise it keeps the data that has survived.
+pub fn replaces(request: &RestoreRequest) -> bool {
+    !matches!(request.scope, Some(Scope::AllLostData(_)))
+}
+
+impl Planner<'_> {
+    fn present_catalog(&self) -> VolumeCatalog {
+        VolumeCatalog {
+            groups: self.present.groups().cloned().collect(),
+            uses: Some(self.present.uses.clone()),
+            ..Default::default()
+        }
+    }
+
+    /// Adds the steps that take the volumes of a catalog to the places that services mount now.
+    fn add_steps(&mut self, choices: &[Choice], saved: &VolumeCatalog, present: &VolumeCatalog) {
+        let all_groups = Vec::from_iter(&saved.groups);
+        let addressed = plan_restore(saved, &all_groups, &[], present);
+
+        let source_of = |volume: &SavedVolume| -> Option<RestoreSource> {
+            let choice = choices.iter().find(|one| one.volume.archive_id == volume.archive_id)?;
+            Some(choice.source.clone())
+        };
+        for group in addressed.groups {
+            let sources = group.volumes.iter().filter_map(source_of).collect();
+            self.plan.steps.push(RestoreStep { group: Some(group), sources, ..Default::default() });
+        }
+        self.plan.notices.extend(addressed.notices);
+        self.plan.refusals.extend(addressed.refusals);
+    }
+}
+
+fn no_snapshot(subject: &str) -> Error {
+    Error::NotFound(format!(
+        "no snapshot has data of {subject} up to that time: `swarmctl backup ls` lists the backups"
+    ))
+}
