@@ -4,6 +4,7 @@ mod early_checks;
 mod ends;
 mod exec;
 mod faults;
+mod freezer;
 mod image_volumes;
 mod images;
 mod kept_volumes;

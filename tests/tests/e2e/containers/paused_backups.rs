@@ -3,7 +3,6 @@
 use std::{
     env, fs,
     os::unix::fs::PermissionsExt,
-    path::PathBuf,
     process::{Child, Command, Stdio},
     thread,
     time::Duration,
@@ -14,7 +13,10 @@ use nix::{
     unistd::Pid,
 };
 
-use super::project_machine::Machine;
+use super::{
+    freezer::{Freezer, FreezerSwitch, SlowVolume, check_freezer},
+    project_machine::Machine,
+};
 use crate::{
     daemon::{eventually, eventually_after, processes, swarmctl},
     docker_engine::IMAGE,
@@ -27,19 +29,6 @@ const RESTORE: &str = "volume restore --replace --passphrase-file pass saved";
 
 /// After this time, `swarm-thaw` ends a pause.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-
-/// Only the copy during a pause goes to a file and is exact. It hangs until the daemon ends.
-const TAR_THAT_HANGS_IN_A_PAUSE: &str = r#"#!/bin/sh
-case "$*" in *no-file-changed*) exec /bin/tar "$@" ;; esac
-[ -f /dev/stdout ] || exec /bin/tar "$@"
-while kill -0 $PPID 2>/dev/null; do sleep 0.1; done
-"#;
-
-/// The first copy that goes to a file is the trial.
-const TAR_THAT_HANGS_IN_A_TRIAL: &str = r#"#!/bin/sh
-[ -f /dev/stdout ] && exec sleep 60
-exec /bin/tar "$@"
-"#;
 
 const DU_THAT_FINDS_A_PEBIBYTE: &str = "#!/bin/sh\necho $((1 << 40)) folder\n";
 
@@ -69,6 +58,11 @@ fn pause_saves_volumes_folders_and_journals_without_a_restart() {
 
     assert_eq!(start_time(&machine), started);
     assert!(!machine.run("ps").contains("paused"));
+    let mirrors = machine.manager.state().join("worker/mirrors");
+    eventually("no mirror", || match fs::read_dir(&mirrors).expect("their folder").next() {
+        Some(left) => Err(format!("{left:?}")),
+        None => Ok(()),
+    });
     machine.shell("web", "for file in /data/f /pg/f /app/db-wal; do printf mistake >$file; done");
 
     assert_has(&machine.run(RESTORE), "the backup is from 20");
@@ -155,16 +149,27 @@ fn service_that_must_not_be_paused_is_stopped_with_the_reason() {
 fn data_that_suits_no_pause_is_saved_in_a_stop_with_the_reason() {
     let mut machine = deploy("volumes: [data:/data]");
 
-    for (program, script, reason) in [
-        ("tar", TAR_THAT_HANGS_IN_A_TRIAL, "a copy of the data takes more than 10s"),
-        ("du", DU_THAT_FINDS_A_PEBIBYTE, "a copy of 1073741824 MiB does not fit on the disk"),
-    ] {
-        relaunch_with_program(&mut machine, program, script);
+    let slow = SlowVolume::before_the_pause(&machine);
+    let reason = "a copy of the changing data takes more than 10s";
+    assert_has(&machine.run(BACKUP), &format!("instead of pausing them: {reason}"));
+    fs::remove_file(machine.folder.path().join("saved")).expect("the backup");
+    drop(slow);
 
-        assert_has(&machine.run(BACKUP), &format!("instead of pausing them: {reason}"));
+    relaunch_with_program(&mut machine, "du", DU_THAT_FINDS_A_PEBIBYTE);
+    let reason = "a copy of 1073741824 MiB does not fit on the disk";
+    assert_has(&machine.run(BACKUP), &format!("instead of pausing them: {reason}"));
+}
 
-        fs::remove_file(machine.folder.path().join("saved")).expect("the backup");
-    }
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn copy_is_discarded_if_another_container_has_run_during_the_pause() {
+    let machine = deploy("volumes: [data:/data]");
+    let (backup, slow) = begin_backup_that_hangs_in_its_pause(&machine, &machine.container("web"));
+
+    machine.engine.docker(&format!("run --network none --volume shop_data:/data {IMAGE} true"));
+    drop(slow);
+
+    assert_has(&await_success(backup), "instead of pausing them: a container has started");
 }
 
 #[test]
@@ -193,7 +198,7 @@ fn pause_ends_although_commands_keep_starting_in_the_container() {
 fn containers_continue_if_the_daemon_is_killed_during_their_pause() {
     let mut machine = deploy("volumes: [data:/data]");
     let container = machine.container("web");
-    let mut backup = begin_backup_that_hangs_in_its_pause(&mut machine, &container);
+    let (mut backup, _slow) = begin_backup_that_hangs_in_its_pause(&machine, &container);
     let tasks = machine.run("ps");
     assert!(!tasks.contains("paused") && !tasks.contains("frozen"), "{tasks}");
 
@@ -217,7 +222,7 @@ fn next_daemon_ends_a_pause_whose_thawer_was_killed_too() {
     let mut machine = deploy("volumes: [data:/data]");
     let container = machine.container("web");
     let started = start_time(&machine);
-    let mut backup = begin_backup_that_hangs_in_its_pause(&mut machine, &container);
+    let (mut backup, _slow) = begin_backup_that_hangs_in_its_pause(&machine, &container);
 
     kill(thawer_of(&machine, &container), Signal::SIGKILL).expect("the thawer runs");
     machine.manager.kill();
@@ -251,9 +256,9 @@ fn next_daemon_ends_a_pause_whose_thawer_was_killed_too() {
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn containers_continue_at_the_limit_if_the_daemon_hangs_during_their_pause() {
-    let mut machine = deploy("volumes: [data:/data]");
+    let machine = deploy("volumes: [data:/data]");
     let container = machine.container("web");
-    let backup = begin_backup_that_hangs_in_its_pause(&mut machine, &container);
+    let (backup, slow) = begin_backup_that_hangs_in_its_pause(&machine, &container);
     let daemon = Pid::from_raw(machine.manager.pid());
 
     kill(daemon, Signal::SIGSTOP).expect("the daemon runs");
@@ -262,11 +267,18 @@ fn containers_continue_at_the_limit_if_the_daemon_hangs_during_their_pause() {
         check_freezer(&machine, &container, Freezer::Thawed)
     });
 
+    drop(slow);
     kill(daemon, Signal::SIGCONT).expect("the daemon exists");
-    let output = backup.wait_with_output().expect("it ends");
+    assert_has(&await_success(backup), "instead of pausing them: the copy was unfinished");
+}
+
+/// Returns both outputs of a command.
+fn await_success(command: Child) -> String {
+    let output = command.wait_with_output().expect("it ends");
     let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
+
     assert!(output.status.success(), "{text}");
-    assert_has(&text, "instead of pausing them: the copy was unfinished");
+    text
 }
 
 #[test]
@@ -292,50 +304,6 @@ fn check_healthy(machine: &Machine, container: &str) -> Result<(), String> {
     if health["Status"] == "healthy" { Ok(()) } else { Err(health.to_string()) }
 }
 
-#[derive(Clone, Copy)]
-enum Freezer {
-    Frozen,
-    Thawed,
-}
-
-/// The file that freezes the control group of a container, with its values.
-struct FreezerSwitch {
-    file: PathBuf,
-    frozen: &'static str,
-    thawed: &'static str,
-}
-
-impl FreezerSwitch {
-    fn of(machine: &Machine, container: &str) -> Self {
-        let pid = machine.engine.inspect(container)["State"]["Pid"].to_string();
-        let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).expect("the container runs");
-
-        if let Some((_, path)) = groups.lines().find_map(|line| line.split_once(":freezer:")) {
-            let file = format!("/sys/fs/cgroup/freezer{path}/freezer.state").into();
-            return Self { file, frozen: "FROZEN", thawed: "THAWED" };
-        }
-
-        let path = groups.lines().find_map(|line| line.strip_prefix("0::")).expect("a group");
-        Self {
-            file: format!("/sys/fs/cgroup{path}/cgroup.freeze").into(),
-            frozen: "1",
-            thawed: "0",
-        }
-    }
-}
-
-/// Asks the kernel, because the engine does not know of the pause of a backup.
-fn check_freezer(machine: &Machine, container: &str, wanted: Freezer) -> Result<(), String> {
-    let switch = FreezerSwitch::of(machine, container);
-    let wanted = match wanted {
-        Freezer::Frozen => switch.frozen,
-        Freezer::Thawed => switch.thawed,
-    };
-
-    let state = fs::read_to_string(&switch.file).expect("the group exists");
-    if state.trim() == wanted { Ok(()) } else { Err(state) }
-}
-
 /// Returns the `swarm-thaw` that has frozen this container. Other tests have theirs.
 fn thawer_of(machine: &Machine, container: &str) -> Pid {
     let inspected = machine.engine.inspect(container);
@@ -354,16 +322,16 @@ fn await_remark(machine: &Machine, remark: &str) {
     });
 }
 
-/// Returns the running `swarmctl` once the container is paused.
-fn begin_backup_that_hangs_in_its_pause(machine: &mut Machine, container: &str) -> Child {
-    relaunch_with_program(machine, "tar", TAR_THAT_HANGS_IN_A_PAUSE);
+/// Returns the running `swarmctl` once the container is paused, and what makes that pause last.
+fn begin_backup_that_hangs_in_its_pause(machine: &Machine, container: &str) -> (Child, SlowVolume) {
+    let mut slow = SlowVolume::in_the_pause(machine, container);
 
     let mut command = swarmctl(&machine.manager.socket(), &Vec::from_iter(BACKUP.split(' ')));
     command.current_dir(machine.folder.path()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let backup = command.spawn().expect("swarmctl starts");
 
-    eventually("the pause", || check_freezer(machine, container, Freezer::Frozen));
-    backup
+    slow.await_hang();
+    (backup, slow)
 }
 
 /// Starts the daemon again, with a script in the place of one program.
