@@ -12,8 +12,10 @@ pub(crate) const PROJECT_KEYS: [&str; 2] = ["files", PROTECT_KEY];
 /// The key of a service's group. It becomes a label, so that a change replaces no task.
 pub(crate) const GROUP_KEY: &str = "group";
 
-/// The key that says whether a backup may merely pause a service.
+/// The key that says how a service is backed up, and the keys below it.
 pub(crate) const BACKUP_KEY: &str = "backup";
+pub(crate) const WRITERS_KEY: &str = "writers";
+pub(crate) const DUMP_KEY: &str = "dump";
 
 /// `x-swarm` in the form that [`letters`] returns.
 const EXTENSION_LETTERS: &str = "xswarm";

@@ -1,5 +1,6 @@
 //! Converts the merged files to the specs that Docker's command line and engine would write.
 
+mod backup;
 mod build;
 mod container;
 pub(crate) mod data_settings;

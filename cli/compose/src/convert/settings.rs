@@ -8,7 +8,7 @@ use protocol::{
     workload::GROUPS,
 };
 
-use super::scope::StackScope;
+use super::{backup, scope::StackScope};
 use crate::{
     diagnostic::{Diagnostic, Result, suggestion},
     extension::{
@@ -58,7 +58,7 @@ fn add_setting(
         return set_group(node, spec);
     }
     if key == BACKUP_KEY {
-        return set_backup(node, spec);
+        return backup::add(node, spec);
     }
 
     let name = key.replace('_', "-");
@@ -85,15 +85,6 @@ fn add_setting(
     }
 
     setting.set(spec, scalar(node)?).map_err(|why| node.error(why))
-}
-
-fn set_backup(node: &Node, spec: &mut ServiceSpec) -> Result<()> {
-    match node.text()? {
-        "stop" => spec.compose.get_or_insert_default().stops_for_backup = true,
-        "pause" | settings::DEFAULT => {}
-        _ => return Err(node.error("use pause or stop")),
-    }
-    Ok(())
 }
 
 fn set_group(node: &Node, spec: &mut ServiceSpec) -> Result<()> {

@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use protocol::device::DeviceMapping;
 
-use crate::tree::{MergeTag, Node, Value};
+use crate::{
+    extension::{BACKUP_KEY, EXTENSION_KEY, WRITERS_KEY},
+    tree::{MergeTag, Node, Value},
+};
 
 /// Merges the top level of two files. Compose also merges the definitions of networks, volumes, secrets and
 /// configs; in a stack, the later definition replaces the earlier one.
@@ -71,6 +74,10 @@ pub(super) fn service(base: &mut Node, over: Node, is_compose: bool) {
                 false => *base = over,
             }
         }
+        EXTENSION_KEY => entries(base, over, |key, base, over| match key {
+            BACKUP_KEY => backup(base, over),
+            _ => values(base, over),
+        }),
         "ports" => items(base, over, port_identity),
         "volumes" => items(base, over, |item| item.text_of("target").to_owned()),
         "secrets" | "configs" => items(base, over, |item| item.text_of("source").to_owned()),
@@ -110,6 +117,20 @@ fn port_identity(port: &Node) -> String {
         "" | "0" => format!(":{}/{protocol}", port.text_of("target")),
         published => format!("{published}/{protocol}"),
     }
+}
+
+/// Merges two values of `x-swarm.backup`. A later command replaces an earlier one, and a word stands for the key `writers`.
+fn backup(base: &mut Node, over: Node) {
+    let as_mapping = |value: Node| match value.as_text() {
+        Some(word) => value.with_fields([(WRITERS_KEY, word)]),
+        None => value,
+    };
+
+    if base.as_map().is_none() && over.as_map().is_none() {
+        return values(base, over);
+    }
+    *base = as_mapping(base.clone());
+    entries(base, as_mapping(over), |_, base, over| *base = over);
 }
 
 /// Merges mappings by key and appends lists. Any other value replaces the earlier one.

@@ -1,5 +1,6 @@
 //! Tests of the crate through its public functions, on files in memory.
 
+mod backups;
 mod bind_mounts;
 mod errors;
 mod files;
