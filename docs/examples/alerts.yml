@@ -213,7 +213,13 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A complete backup is overdue. Read `journalctl -u swarm-backup` where it runs."
+          summary: "A complete backup is overdue. See `swarmctl cluster status`."
+      - alert: SwarmBackupFailed
+        expr: max by (job, kind, name) (swarm_backup_failed and on (job, instance) swarm_manager_leader == 1) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup of {{ $labels.kind }} {{ $labels.name }} has failed. See `swarmctl backup ls`."
       - alert: SwarmMetricsIncomplete
         expr: max by (job, kind) (swarm_metrics_omitted_objects) > 0
         for: 1h

@@ -81,6 +81,9 @@ tests:
       - {series: 'swarm_schedule_success_due_timestamp_seconds{service="late"}', values: 60+0x70}
       - {series: 'swarm_schedule_success_due_timestamp_seconds{service="fine"}', values: 90+60x70}
       - {series: swarm_backup_due_timestamp_seconds, values: 60+0x70}
+      - {series: 'swarm_backup_failed{kind="project",name="shop"}', values: 1+0x70}
+      - {series: 'swarm_backup_failed{kind="project",name="fine"}', values: 0+0x70}
+      - {series: 'swarm_backup_failed{instance="behind",kind="project",name="fine"}', values: 1+0x70}
       - {series: 'swarm_metrics_omitted_objects{kind="service"}', values: 1+0x70}
     promql_expr_test:
       - expr: *firing
@@ -111,4 +114,5 @@ tests:
           - {labels: '{alertname="SwarmHttpCertificateExpires"}', value: 1}
           - {labels: '{alertname="SwarmScheduleFails"}', value: 1}
           - {labels: '{alertname="SwarmBackupOverdue"}', value: 1}
+          - {labels: '{alertname="SwarmBackupFailed"}', value: 1}
           - {labels: '{alertname="SwarmMetricsIncomplete"}', value: 1}

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 pub use problems::{
-    ServiceVerdicts, Verdict, detailed_reason, effects_text, failed_requests, needs_attention,
-    no_leader, node_health,
+    BackupCondition, ServiceVerdicts, Verdict, backup_label, detailed_reason, effects_text,
+    failed_requests, needs_attention, no_leader, node_health,
 };
 use protocol::{
     swarm::{

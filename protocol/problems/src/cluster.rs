@@ -1,19 +1,15 @@
 //! The problems of the cluster as a whole, and of its networks.
 
-use protocol::{
-    swarm::{
-        ClusterSummary, NetworkSummary, Problem,
-        problem::{Cause, Severity},
-        problem_subject::Kind,
-    },
-    workload::utc,
+use protocol::swarm::{
+    ClusterSummary, NetworkSummary, Problem,
+    problem::{Cause, Severity},
+    problem_subject::Kind,
 };
 
 use crate::draft::{Draft, subject};
 
-pub(crate) fn problems(summary: &ClusterSummary, now: i64) -> Vec<Problem> {
+pub(crate) fn problems(summary: &ClusterSummary) -> Vec<Problem> {
     let mut found = Vec::from_iter(summary.networks.iter().filter_map(nearly_full_network));
-    found.extend(overdue_backup(summary.backup_due_at, now));
     found.extend(two_managers(summary));
     found
 }
@@ -28,22 +24,6 @@ pub fn no_leader() -> Problem {
         remedy: "start and unlock the managers that are down".to_owned(),
     };
     draft.about(subject::cluster())
-}
-
-fn overdue_backup(due_at: i64, now: i64) -> Option<Problem> {
-    let is_expected = due_at != 0;
-    if !is_expected || now <= due_at {
-        return None;
-    }
-
-    let draft = Draft {
-        cause: Cause::BackupOverdue,
-        severity: Severity::Bad,
-        condition: "backup overdue",
-        reason: format!("a complete backup was due at {}", utc(due_at)),
-        remedy: "read `journalctl -u swarm-backup` where it runs".to_owned(),
-    };
-    Some(draft.about(subject::cluster()))
 }
 
 fn two_managers(summary: &ClusterSummary) -> Option<Problem> {

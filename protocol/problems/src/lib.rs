@@ -1,6 +1,7 @@
 //! What needs attention in the summary of a cluster. The leader adds what only it knows. A client uses this part alone
 //! while the cluster has no leader.
 
+mod backups;
 mod cluster;
 mod draft;
 mod effects;
@@ -14,6 +15,7 @@ mod verdicts;
 use protocol::swarm::{ClusterSummary, Problem, ProblemList, problem::Severity};
 
 pub use self::{
+    backups::{BackupCondition, backup_label},
     cluster::no_leader,
     draft::{Draft, node_argument, subject},
     effects::{add_effect, attribute_to_nodes},
@@ -30,7 +32,8 @@ pub const PROBLEMS_MAX: usize = 1_000;
 pub fn of_summary(summary: &ClusterSummary, now: i64) -> Vec<Problem> {
     let mut found = nodes::problems(summary);
     found.extend(summary.services.iter().flat_map(|service| services::problems(service, now)));
-    found.extend(cluster::problems(summary, now));
+    found.extend(backups::problems(summary, now));
+    found.extend(cluster::problems(summary));
     found
 }
 

@@ -57,8 +57,10 @@ fn assert_metrics_of_alerts_exist(manager: &Daemon) {
     manager.swarmctl("cluster update default --backup-due 26h");
     let page = await_text(manager, "/metrics", "\nswarm_backup_due_timestamp_seconds ");
 
-    // The tests of routes check the metrics of HTTP.
-    for name in metrics_of_alert_rules().filter(|name| !name.starts_with("swarm_http_")) {
+    // The tests of routes check the metrics of HTTP, and that of the import of backups checks theirs.
+    let is_checked_elsewhere =
+        |name: &str| name.starts_with("swarm_http_") || name == "swarm_backup_failed";
+    for name in metrics_of_alert_rules().filter(|name| !is_checked_elsewhere(name)) {
         assert!(page.contains(name), "{name}");
     }
 }

@@ -4,6 +4,7 @@
 //! read from its committed view and actors from their registry. Raft, the dispatcher and the list of problems get one
 //! request each, which they may leave unanswered.
 
+mod backups;
 mod counts;
 mod exposition;
 mod families;

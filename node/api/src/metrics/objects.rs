@@ -6,7 +6,10 @@ use protocol::{
     wire::{node_status::State, update_status::UpdateState},
 };
 
-use super::families::{MetricFamilies, counter, gauge};
+use super::{
+    backups,
+    families::{MetricFamilies, counter, gauge},
+};
 
 /// How many objects of each kind have series: the first ones by name.
 pub(super) const OBJECTS_MAX: usize = 5_000;
@@ -18,7 +21,9 @@ pub(super) fn add(page: &mut MetricFamilies, cluster: &ClusterSummary, restarts:
     add_nodes(page, first(nodes));
     add_conditions(page, first(nodes));
     add_networks(page, first(networks));
-    add_backup(page, cluster.backup_due_at);
+
+    let sets = cluster.backups.as_ref().map_or(&[][..], |backups| &backups.sets);
+    backups::add(page, cluster, first(sets));
 
     let counts = [("service", services.len()), ("node", nodes.len()), ("network", networks.len())];
     let omitted = counts
@@ -112,14 +117,6 @@ fn add_schedules(page: &mut MetricFamilies, services: &[ServiceSummary]) {
         "swarm_schedule_success_due_timestamp_seconds",
         "From when a schedule counts as failing",
         |runs| runs.success_due_at,
-    );
-}
-
-fn add_backup(page: &mut MetricFamilies, due_at: i64) {
-    page.gauges(
-        "swarm_backup_due_timestamp_seconds",
-        "From when the next complete backup is overdue",
-        (due_at != 0).then(|| gauge(&[], due_at as f64)),
     );
 }
 

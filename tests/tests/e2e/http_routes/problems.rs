@@ -45,5 +45,5 @@ fn failing_requests_and_a_taken_port_need_attention_everywhere() {
 
     let ui = Ui::start(swarmctl(&manager.socket(), &["ui"]));
     ui.await_text("/", "http proxy fails");
-    assert_has(&ui.await_text("/", &format!(r#"href="http://a:{port}"#)), "swarm-backup init");
+    assert_has(&ui.await_text("/", &format!(r#"href="http://a:{port}"#)), "swarmctl backup init");
 }

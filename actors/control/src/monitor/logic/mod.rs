@@ -1,5 +1,6 @@
 //! Summaries of a view, and what only its changes show.
 
+mod backups;
 mod networks;
 pub(super) mod outages;
 mod page;

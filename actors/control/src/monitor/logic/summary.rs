@@ -18,7 +18,7 @@ use protocol::{
 };
 use rollout::health::{ObstacleKind, TaskCondition, runs_once, service_condition};
 
-use super::{condition, is_active, is_lost, networks, restarts::RestartCounts, shortened};
+use super::{backups, condition, is_active, is_lost, networks, restarts::RestartCounts, shortened};
 use crate::control::logic::{
     network, service_status,
     volume_warnings::{first_awaited, first_left_behind},
@@ -110,7 +110,7 @@ pub fn summarize(view: &View) -> ClusterSummary {
 
     let backup_due_at = view.clusters().find_map(|cluster| backup_due::get(&cluster.spec));
     ClusterSummary {
-        backups: None,
+        backups: Some(backups::summarize(view)),
         services,
         nodes,
         networks: networks::summarize(view),

@@ -1,17 +1,17 @@
-//! The first page: what is wrong, then sites, stacks and services.
+//! The first page: what is wrong, then sites, stacks, backups and services.
 
+mod backups;
 mod problems;
 mod sites;
 
 use std::collections::BTreeMap;
 
 use maud::{Html, html};
-use prost_types::Timestamp;
 use protocol::swarm::ServiceSummary;
 use swarm_client::{
     Error,
     attention::{ServiceVerdicts, Verdict},
-    human, time,
+    time,
 };
 
 use crate::{
@@ -49,6 +49,7 @@ pub(crate) async fn render(Visit { cluster, query, feeds, .. }: Visit) -> Result
         (totals(&cluster, &verdicts))
         @if let Some(http) = last_answer(&routes) { (sites::render(http)) }
         (stacks(&services, &verdicts))
+        (backups::list(&cluster.summary, &time::now()))
         (card("Services", table))
     };
     Ok(Content { title: "Overview".to_owned(), body })
@@ -90,24 +91,9 @@ fn totals(cluster: &ClusterState, verdicts: &ServiceVerdicts) -> Html {
             @for (name, address, good, all, detail) in totals {
                 a.card href=(address) { (name) strong { (good) small { " / " (all) } } span.muted { (detail) } }
             }
-            (backups(cluster.summary.backup_due_at))
+            (backups::tile(&cluster.summary, &time::now()))
         }
     }
-}
-
-/// Renders the state of backups. The program that stores one sets the time from which the next is overdue.
-fn backups(due_at: i64) -> Html {
-    let now = time::now();
-    let due = human::relative(&Timestamp { seconds: due_at, nanos: 0 }, &now);
-
-    let (state, detail) = if due_at == 0 {
-        ("none", "run swarm-backup init on a manager".to_owned())
-    } else if due_at < now.seconds {
-        ("overdue", format!("one was due {due}"))
-    } else {
-        ("on time", format!("overdue {due} without a new one"))
-    };
-    html! { div.card #backups { "Backups" strong { (state) } span.muted { (detail) } } }
 }
 
 fn stacks(services: &[&ServiceSummary], verdicts: &ServiceVerdicts) -> Html {
