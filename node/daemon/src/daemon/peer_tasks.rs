@@ -16,6 +16,8 @@ use actors_state::{
 };
 use anyhow::{Context, Result};
 use node_api::service::ImageCopies;
+use node_backup_import::BackupImporter;
+use node_docker_api::NodeState;
 use node_os::{background::supervise, thread::ActorThread};
 use node_transport::{
     managers::known_managers::record_managers,
@@ -75,6 +77,7 @@ impl PeerTasks {
             restarts: restarts.clone(),
             clock: clock.clone(),
         };
+        let importer = backup_importer(node, store.clone());
         let peers = ActorThread::start_detaching("peers", async move || {
             let tree = Tree::root("peers", tree::CORE, registry, lost);
             let directory = announcer.directory.clone();
@@ -98,11 +101,27 @@ impl PeerTasks {
             supervise(&tree, "manager-recorder", move || {
                 record_managers(remotes.clone(), directory.clone())
             });
+            supervise(&tree, "backup-importer", move || importer.clone().run());
             let problems = start_problem_actors(&tree, problem_sources);
             (tree, problems)
         });
         let (peers, problems) = peers.await.context("cannot start peers thread")?;
         Ok(PeerThreads { threads: vec![transport, peers], problems })
+    }
+}
+
+fn backup_importer(node: &NodeContext, store: Store) -> BackupImporter {
+    let state = node.links.node_state.subscribe();
+    let calls = move || {
+        let NodeState::Member(member) = &*state.borrow() else { return None };
+        member.is_manager.then(|| member.calls.clone())
+    };
+
+    BackupImporter {
+        node_id: node.sources.node_id.to_string(),
+        store,
+        socket: node.configuration.listen_control_api.clone(),
+        calls: Arc::new(calls),
     }
 }
 
