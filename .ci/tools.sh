@@ -21,6 +21,7 @@ missing_packages() {
     command -v curl >/dev/null || echo curl
     command -v pebble >/dev/null || echo pebble
     command -v dh >/dev/null || echo debhelper
+    command -v jq >/dev/null || echo jq
     command -v mariadb >/dev/null || echo mariadb-client-core
     command -v mariadbd >/dev/null || echo mariadb-server-core
     command -v nginx >/dev/null || echo nginx-light

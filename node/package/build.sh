@@ -47,7 +47,6 @@ for program in swarmd swarmctl; do
     run "$program" completion fish >"$tree/share/fish/vendor_completions.d/$program.fish"
 done
 install_stripped "$binaries/sim" "$tree/bin/swarm-sim"
-install node/package/swarm-backup.sh "$tree/bin/swarm-backup"
 install -D -m 644 -t "$tree/share/doc/swarmd/examples" docs/examples/*.yml
 install -D -m 644 -t "$tree/share/doc/swarmd/examples/monitoring" docs/examples/monitoring/*
 install -D -m 644 -t "$tree/share/doc/swarmd/examples/database" docs/examples/database/*
@@ -55,8 +54,7 @@ install -D -m 644 -t "$tree/share/doc/swarmd/examples/database" docs/examples/da
 install -D -m 755 -t "$tree/share/swarmd" docs/examples/*.sh
 install -m 644 LICENSE "$tree/share/doc/swarmd/copyright"
 install -m 644 CHANGELOG.md "$tree/share/doc/swarmd/"
-install -D -m 644 -t "$tree/systemd" node/package/debian/*.{service,timer,default}
-chmod 600 "$tree/systemd/swarm-backup.default"
+install -D -m 644 -t "$tree/systemd" node/package/debian/*.{service,default}
 sed -i 's|/usr/bin/|/usr/local/bin/|' "$tree"/systemd/*.service
 glibc=$("$gnu_type-objdump" -p "$tree"/bin/{swarmd,swarmctl,swarm-sim} | grep -oP 'GLIBC_\K[0-9.]+' | sort -V | tail -1)
 echo "These binaries need glibc $glibc or newer." | tee "$tree/REQUIREMENTS"
@@ -64,7 +62,6 @@ tar -C "$work" --sort=name --owner=0 --group=0 --mtime="@$SOURCE_DATE_EPOCH" -cz
 
 cp -r node/package/debian "$tree/"
 cd "$tree"
-install -D -m 600 debian/swarm-backup.default etc/default/swarm-backup
 cat >debian/changelog <<END
 swarmd ($version) stable; urgency=medium
 

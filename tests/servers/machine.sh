@@ -36,7 +36,7 @@ mount -t proc proc /proc
 printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d && chmod +x /usr/sbin/policy-rc.d
 echo '/dev/vda / ext4 defaults 0 1' >/etc/fstab
 get() { apt-get install -y --no-install-recommends -o DPkg::Options::=--force-unsafe-io "$@" </dev/null; }
-get --download-only firewalld restic # for `apt install` in the machine
+get --download-only firewalld rclone restic # for `apt install` in the machine
 get linux-image-cloud-amd64 zstd e2fsprogs systemd-sysv systemd-resolved dbus openssh-server \
     docker.io '?exact-name(docker-cli)' crun apparmor nftables ufw wireguard-tools tcpdump \
     busybox-static ca-certificates curl iproute2 jq procps ${PACKAGES:-}

@@ -43,12 +43,12 @@ site() {
 # The machine reaches no mirror, and its cache lacks the recommended packages.
 make_blank() {
     machine run "echo 'APT::Install-Recommends false;' >/etc/apt/apt.conf.d/only-cached"
-    machine run 'apt-get -qq -y purge docker.io docker-cli nftables >/dev/null && ! command -v dockerd nft restic'
+    machine run 'apt-get -qq -y purge docker.io docker-cli nftables >/dev/null && ! command -v dockerd nft restic rclone'
 }
 
 add_server() {
     swarmctl node add --use --encrypt-networks "${package_flags[@]}" $SERVER
-    machine run 'systemctl is-enabled swarmd && systemctl is-active swarmd docker && command -v nft restic'
+    machine run 'systemctl is-enabled swarmd && systemctl is-active swarmd docker && command -v nft restic rclone'
 
     prints '"encrypt_networks": true' swarmctl cluster inspect default --format json
 }
@@ -86,11 +86,8 @@ END
 }
 
 set_up_backups() {
-    machine run swarm-backup init /srv/offsite
-    machine run systemctl is-active swarm-backup.timer
-    # The unit runs in another environment than a login.
-    machine run systemctl start swarm-backup.service
-    [[ $(machine run swarm-backup restic snapshots | grep -c complete) == 2 ]]
+    swarmctl backup init /srv/offsite --recovery-file "$laptop/recovery.json"
+    prints "project shop" swarmctl backup ls --all
 }
 
 cut_power() {
@@ -98,7 +95,7 @@ cut_power() {
     machine cut
     machine up
     eventually prints first-page site
-    machine run systemctl is-active swarm-backup.timer
+    eventually swarmctl backup run
 }
 
 report_stopped_engine() {

@@ -11,34 +11,27 @@ use swarm_client::{Error, error::reason};
 use tempfile::TempPath;
 
 const PROGRAM_MODE: u32 = 0o755;
-
-const BACKUP_SCRIPT: &str = include_str!("../../../node/package/swarm-backup.sh");
+const TEXT_MODE: u32 = 0o644;
 
 /// A file of the folder `systemd` in the tarball.
 struct SystemdFile {
     name: &'static str,
-    mode: u32,
     text: &'static str,
 }
 
 macro_rules! systemd_file {
-    ($name:literal, $mode:literal) => {
+    ($name:literal) => {
         SystemdFile {
             name: $name,
-            mode: $mode,
             text: include_str!(concat!("../../../node/package/debian/", $name)),
         }
     };
 }
 
-const SYSTEMD_FILES: [SystemdFile; 6] = [
-    systemd_file!("swarmd.service", 0o644),
-    systemd_file!("swarmd-processes.service", 0o644),
-    systemd_file!("swarmd.default", 0o644),
-    systemd_file!("swarm-backup.service", 0o644),
-    systemd_file!("swarm-backup.timer", 0o644),
-    // It can hold credentials.
-    systemd_file!("swarm-backup.default", 0o600),
+const SYSTEMD_FILES: [SystemdFile; 3] = [
+    systemd_file!("swarmd.service"),
+    systemd_file!("swarmd-processes.service"),
+    systemd_file!("swarmd.default"),
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -132,12 +125,10 @@ fn pack(daemon: &Path, client: &Path) -> io::Result<TempPath> {
         archive.append_data(&mut header(program.metadata()?.len(), PROGRAM_MODE), name, program)?;
     }
 
-    let mut add_text = |name: &str, mode: u32, text: &str| {
-        archive.append_data(&mut header(text.len() as u64, mode), name, text.as_bytes())
-    };
-    add_text("bin/swarm-backup", PROGRAM_MODE, BACKUP_SCRIPT)?;
-    for SystemdFile { name, mode, text } in SYSTEMD_FILES {
-        add_text(&format!("systemd/{name}"), mode, &text.replace("/usr/bin/", "/usr/local/bin/"))?;
+    for SystemdFile { name, text } in SYSTEMD_FILES {
+        let text = text.replace("/usr/bin/", "/usr/local/bin/");
+        let mut header = header(text.len() as u64, TEXT_MODE);
+        archive.append_data(&mut header, format!("systemd/{name}"), text.as_bytes())?;
     }
 
     archive.finish()?;

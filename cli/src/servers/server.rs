@@ -94,6 +94,11 @@ impl Server {
         self.has("restart_mark") || self.has("unfinished_package")
     }
 
+    /// Whether the timer of release 0.6 makes backups here.
+    pub(super) fn has_old_backup_timer(&self) -> bool {
+        self.has("old_backup_timer")
+    }
+
     /// Fails if the package cannot be installed here.
     pub(super) fn check_fits(&self, package: &Package) -> Result<(), Error> {
         if !self.has("systemd") {
@@ -148,9 +153,25 @@ impl Server {
 
     /// Installs what a node and its backups need, unless the server has it.
     pub(super) async fn install_requirements(&self) -> Result<(), Error> {
-        let mut packages = Vec::from_iter(self.fact("missing_packages").split_whitespace());
-        if self.has("apt") && !self.has("restic") {
-            packages.push("restic");
+        self.install_with_backup_programs(self.fact("missing_packages")).await
+    }
+
+    /// Installs restic and rclone, unless the server has them.
+    pub(super) async fn install_backup_programs(&self) -> Result<(), Error> {
+        self.install_with_backup_programs("").await
+    }
+
+    async fn install_with_backup_programs(&self, others: &str) -> Result<(), Error> {
+        let mut packages = Vec::from_iter(others.split_whitespace());
+        let for_backups = Vec::from_iter(self.fact("missing_backup_packages").split_whitespace());
+
+        if self.has("apt") {
+            packages.extend(for_backups);
+        } else if !for_backups.is_empty() {
+            self.report(format!(
+                "it has no apt: install {} for backups",
+                for_backups.join(" and ")
+            ));
         }
         if packages.is_empty() {
             return Ok(());

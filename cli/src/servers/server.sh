@@ -32,6 +32,11 @@ list_missing_packages() {
     has ip || echo iproute2
 }
 
+list_missing_backup_packages() {
+    has restic || echo restic
+    has rclone || echo rclone
+}
+
 # Prints the commands of a unit that someone has written or changed.
 list_own_commands() {
     cat /etc/systemd/system/swarmd.service /etc/systemd/system/swarmd.service.d/*.conf 2>/dev/null |
@@ -72,9 +77,10 @@ describe() {
     echo "has_unfinished_package=$(has_unfinished_package && echo yes)"
     echo "has_own_unit=$(list_own_commands >/dev/null && echo yes)"
     echo "has_restart_mark=$([ ! -e $restart_mark ] || echo yes)"
-    echo "has_restic=$(has restic && echo yes)"
+    echo "has_old_backup_timer=$(systemctl is-enabled swarm-backup.timer 2>/dev/null | grep '^enabled')"
     echo "has_settings_without_idle=$([ ! -f /etc/default/swarmd ] || [ "${SWARMD_IDLE:-}" = true ] || echo yes)"
     echo "missing_packages=$(list_missing_packages | xargs)"
+    echo "missing_backup_packages=$(list_missing_backup_packages | xargs)"
     echo "version=$(swarmd --version 2>/dev/null)"
     echo "docker_swarm=$(timeout 20 docker info --format '{{.Swarm.LocalNodeState}}' 2>/dev/null | xargs)"
     echo "certificate=$([ ! -f "${certificate:?}" ] || tr '\n' '|' <"$certificate")"
@@ -124,12 +130,8 @@ install_files() {
     mkdir -p /usr/local/bin /etc/default /etc/systemd/system
     [ ! -d $staged/share ] || cp -r $staged/share /usr/local/
 
-    for settings in swarmd swarm-backup; do
-        [ -e /etc/default/$settings ] || cp -p $staged/systemd/$settings.default /etc/default/$settings
-    done
+    [ -e /etc/default/swarmd ] || cp -p $staged/systemd/swarmd.default /etc/default/swarmd
     cp $staged/systemd/*.service /etc/systemd/system/
-    # It may have another time.
-    [ -e /etc/systemd/system/swarm-backup.timer ] || cp $staged/systemd/swarm-backup.timer /etc/systemd/system/
 
     sync
     mv -f $staged/bin/* /usr/local/bin/

@@ -125,6 +125,14 @@ async fn upgrade_all(
         check_step(member.release(), release).map_err(|problem| member.server.error(problem))?;
     }
 
+    on_all(members.iter().map(|member| member.server.install_backup_programs())).await.map_err(
+        |error| {
+            Error::Failed(format!(
+                "{error}; no node was upgraded: install restic and rclone there by hand"
+            ))
+        },
+    )?;
+
     let managers = members.iter().filter(|member| is_meant_to_manage(&member.node));
     let manager_releases = Vec::from_iter(managers.map(Member::release));
     if is_first_step_to(release, &manager_releases) {
@@ -146,6 +154,14 @@ async fn upgrade_all(
 
         let nodes_left = members.len() - position - 1;
         outcome.map_err(|error| with_nodes_left(error, nodes_left))?;
+    }
+
+    for member in members.iter().filter(|member| member.server.has_old_backup_timer()) {
+        member.server.report(
+            "its nightly backup goes on until the cluster makes its own, which `swarmctl cluster \
+             status` shows. Then run `swarmctl backup recovery-file FILE`, and keep that file \
+             outside the cluster",
+        );
     }
     text::print_line(format!("All nodes run {version}."))
 }

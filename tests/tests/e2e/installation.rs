@@ -133,7 +133,7 @@ fn expected_glibc() -> &'static str {
 #[ignore = "long, and needs debhelper: --include-ignored"]
 fn packages_have_the_programs_and_their_files() {
     let folder = tempfile::tempdir().expect("a folder");
-    let script = r#""$0" "$1" . && sha256sum -c SHA256SUMS && dpkg-deb -c *.deb && dpkg-deb -I *.deb conffiles postinst \
+    let script = r#""$0" "$1" . && sha256sum -c SHA256SUMS && dpkg-deb -c *.deb && dpkg-deb -I *.deb control conffiles preinst postinst \
         && tar -xf *.tar.gz --strip-components=1 && bin/swarmctl version && file bin/swarmd"#;
     let mut command = Command::new("sh");
     command.args(["-c", script, concat!(env!("CARGO_MANIFEST_DIR"), "/../node/package/build.sh")]);
@@ -143,9 +143,8 @@ fn packages_have_the_programs_and_their_files() {
     for text in [
         "./usr/bin/swarmd",
         "./usr/bin/swarm-sim",
-        "./usr/bin/swarm-backup",
-        "systemd/system/swarm-backup.timer",
-        "\n/etc/default/swarm-backup\n",
+        "rclone, restic",
+        "--no-rename --divert",
         "systemd/system/swarmd.service",
         "systemd/system/swarmd-processes.service",
         "\n/etc/default/swarmd\n",
@@ -159,7 +158,6 @@ fn packages_have_the_programs_and_their_files() {
     ] {
         assert!(is_built && said.contains(text), "{text}: {said}");
     }
-    assert!(!said.contains("'swarm-backup."), "the installation starts the backup: {said}");
 }
 
 /// When the machine shuts down, a task gets the stop signal of its spec, here SIGUSR2, and time to

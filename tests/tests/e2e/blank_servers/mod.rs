@@ -1,8 +1,9 @@
-//! From blank servers to a project with backups, over SSH: `node add`, contexts, `swarm-backup init` and `node upgrade`.
+//! From blank servers to a project with backups, over SSH: `node add`, contexts, `backup init` and `node upgrade`.
 //!
 //! Tests start in the order of their names. These are among the longest, so their module has a name that comes early.
 
 mod machines;
+mod nightly_backups;
 mod upgrades;
 
 use self::machines::Machines;
@@ -188,14 +189,10 @@ fn deploy_project(machines: &Machines) {
 }
 
 fn set_up_backups(machines: &Machines) {
-    let without_key = machines.refused("ssh root@a swarm-backup init sftp:10.77.0.2:offsite");
-    assert_has(&without_key, "root on this server must be able to log in");
+    // All servers see the folder of the laptop.
+    machines.run("swarmctl backup init $PWD/../offsite --recovery-file ../recovery.json");
 
-    let report = machines.run("ssh root@a swarm-backup init /var/lib/offsite");
-    assert_has(&report, "Keep copies of /etc/swarmd/passphrase");
-
-    assert_has(&machines.run("ssh root@a swarm-backup restic snapshots"), "complete");
-    assert_has(&machines.run("ssh root@a cat /var/lib/systemctl.log"), "--now swarm-backup.timer");
+    assert_has(&machines.run("swarmctl backup ls --all"), "/offsite");
 }
 
 fn pass_over_reused_and_lost_servers(machines: &Machines) {

@@ -6,17 +6,13 @@
 
 use std::{fs, net::TcpListener};
 
+use serde_json::json;
 use tempfile::TempDir;
 
 use super::{server::Server, unpack};
 use crate::{
-    containers::await_containers,
-    network::within,
-    nightly_backup::{backup_program, write_settings},
-    notifications::Chat,
-    volume_data::assert_has,
-    volumes::await_output,
-    workloads::shell,
+    backup::swarmd, containers::await_containers, network::within, notifications::Chat,
+    volume_data::assert_has, volumes::await_output,
 };
 
 const RELEASE: &str = "152c7d99";
@@ -45,25 +41,28 @@ fn check_backup() {
     server.check_stop_and_down();
 }
 
-/// The script of this release fetches what the release's script has stored.
+/// The repository and the passphrase of the release's script are enough for a recovery file.
 fn check_nightly_backup() {
     let mut server = Server::prepare(RELEASE);
+    fs::remove_dir_all(server.projects().join("shop/reports")).expect("the release has created it");
+
     let folder = TempDir::new().expect("a folder");
-    unpack(&format!("{RELEASE}/repository.tar.gz"), &folder.path().join("offsite"));
-    fs::create_dir(folder.path().join("etc")).expect("a folder");
-    fs::copy(server.files().join("passphrase"), folder.path().join("etc/passphrase"))
-        .expect("test data");
-    write_settings(folder.path(), "");
+    let destination = folder.path().join("offsite");
+    unpack(&format!("{RELEASE}/repository.tar.gz"), &destination);
+    let passphrase = fs::read_to_string(server.files().join("passphrase")).expect("test data");
+    let keys = json!({"version": 1, "destination": destination, "passphrase": passphrase.trim()});
+    fs::write(folder.path().join("recovery.json"), keys.to_string()).expect("a file");
 
-    let program = backup_program(folder.path());
-    let fetch = |file: &str| {
-        let path = shell(&server.manager, &format!("{program} fetch {file} 2>/dev/null"));
-        path.trim().to_owned()
-    };
-    assert_eq!(fs::read_to_string(fetch("db.sql")).expect("a dump"), "dumped row\n");
+    let state = server.manager.state();
+    let line = format!("restore -d {} --recovery-file recovery.json", state.display());
+    swarmd(folder.path(), &line).expect("it is restored");
+    server.manager.launch();
+    await_output(&server.manager, "service explain shop_db", "is missing on");
 
-    let backup = fetch("cluster.backup");
-    restore(&mut server, &backup);
+    assert_has(&server.run("shop", "backup fetch db.sql --output -"), "dumped row\n");
+    server.run("shop", "restore --yes");
+    server.run("plain", "-p plain restore --yes");
+    server.run("", "restore --yes queue");
     check_data(&server);
 }
 
