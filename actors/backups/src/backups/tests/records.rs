@@ -1,0 +1,111 @@
+//! What the record says after attempts, and after changes of the data.
+
+use protocol::backups::CLUSTER_REPOSITORY;
+
+use super::*;
+use crate::backups::logic::records::{expire, snapshots_of};
+
+const KEY: &str = "data/shop_data/";
+
+fn saved_shop() -> Transaction {
+    let mut tx = cluster();
+    add_service(&mut tx, "shop_db", "a", &["shop_data"]);
+    save_all(&mut tx, NOON);
+    tx
+}
+
+fn attempt_at(began_at: i64) -> Attempt {
+    Attempt { keys: vec![KEY.into()], began_at, ..Default::default() }
+}
+
+fn remove_shop(tx: &mut Transaction) {
+    tx.remove(protocol::objects::Kind::Service, &"shop_db".into()).unwrap();
+    for key in ["shop_data/", "shop_data/shop_db.1"] {
+        tx.remove_state::<VolumeBinding>(key).unwrap();
+    }
+}
+
+#[test]
+fn unchanged_cluster_needs_no_write() {
+    let tx = saved_shop();
+
+    assert_eq!(outdated_sets(&tx, &plan_of(&tx), NOON + HOUR), []);
+}
+
+#[test]
+fn new_volume_ends_the_completeness_of_its_set_until_it_is_saved() {
+    let mut tx = saved_shop();
+    assert_eq!(stored_set(&tx, SHOP).complete_at(), Some(NOON));
+
+    add_service(&mut tx, "shop_web", "b", &["shop_files"]);
+    update_sets(&mut tx, NOON + 1);
+    assert_eq!(stored_set(&tx, SHOP).complete_at(), None);
+
+    save_nodes(&mut tx, &["b"], NOON + 2);
+    assert_eq!(stored_set(&tx, SHOP).complete_at(), Some(NOON));
+}
+
+#[test]
+fn failure_keeps_the_time_of_the_last_snapshot_and_a_success_ends_it() {
+    let mut tx = saved_shop();
+
+    let failed = Attempt { failure: Some("no space".into()), ..attempt_at(NOON + HOUR) };
+    record_attempt(&mut tx, SHOP, &failed).unwrap();
+    let set = stored_set(&tx, SHOP);
+    assert_eq!((set.failed_items().count(), set.complete_at()), (1, Some(NOON)));
+
+    save_all(&mut tx, NOON + 2 * HOUR);
+    assert_eq!(stored_set(&tx, SHOP).failed_items().count(), 0);
+}
+
+#[test]
+fn obstacle_by_day_hides_no_failure_of_the_night() {
+    let mut tx = saved_shop();
+    let failed = Attempt { failure: Some("no space".into()), ..attempt_at(NOON + DAY) };
+    let prevented =
+        Attempt { obstacle: Some("it is a process".into()), ..attempt_at(NOON + DAY + HOUR) };
+
+    record_attempt(&mut tx, SHOP, &failed).unwrap();
+    record_attempt(&mut tx, SHOP, &prevented).unwrap();
+
+    let item = &stored_set(&tx, SHOP).items[0];
+    assert_eq!((&*item.failure, &*item.nightly_reason), ("no space", "it is a process"));
+}
+
+#[test]
+fn snapshot_that_lacks_files_is_deleted_and_never_listed() {
+    let mut tx = saved_shop();
+    let defective = Attempt {
+        failure: Some("unreadable".into()),
+        worthless_id: Some("bad".into()),
+        ..attempt_at(NOON + HOUR)
+    };
+
+    record_attempt(&mut tx, SHOP, &defective).unwrap();
+
+    assert_eq!(stored_set(&tx, SHOP).expired_ids, ["bad"]);
+    assert_eq!(snapshots_of(&tx, SHOP).len(), 1);
+}
+
+#[test]
+fn new_snapshot_makes_the_state_due() {
+    let state = stored_set(&saved_shop(), CLUSTER_REPOSITORY);
+
+    assert!(state.requested_run > state.finished_run);
+}
+
+#[test]
+fn set_of_a_removed_project_stays_until_its_snapshots_are_deleted() {
+    let mut tx = saved_shop();
+    remove_shop(&mut tx);
+    update_sets(&mut tx, NOON + HOUR);
+    assert_eq!(stored_set(&tx, SHOP).items, []);
+
+    expire(&mut tx, SHOP, &[format!("shop_data@{NOON}")]).unwrap();
+    update_sets(&mut tx, NOON + HOUR);
+    let cleaned = BackupSet { expired_ids: Vec::new(), ..stored_set(&tx, SHOP) };
+
+    tx.put_state(SHOP, &cleaned).unwrap();
+    update_sets(&mut tx, NOON + HOUR);
+    assert_eq!(tx.state::<BackupSet>(SHOP), None);
+}

@@ -1,0 +1,234 @@
+//! Which snapshot goes into which place.
+
+use actors_control::control::Error;
+use protocol::swarm::{PlannedRestore, RestoreRequest, RestoredServices, restore_request::Scope};
+
+use super::*;
+use crate::backups::logic::restore_plan;
+
+fn services(project: &str, services: &[&str]) -> RestoredServices {
+    let services = services.iter().map(|&name| name.to_owned()).collect();
+    RestoredServices { project: project.into(), services, ..Default::default() }
+}
+
+fn from_shop() -> Scope {
+    Scope::Services(RestoredServices { from_project: "shop".into(), ..services("staging", &[]) })
+}
+
+fn plan(view: &View, scope: Scope, at: i64) -> Result<PlannedRestore, Error> {
+    let request = RestoreRequest { scope: Some(scope), at, ..Default::default() };
+    restore_plan::plan(view, &BackupSettings::default(), &request)
+}
+
+/// Returns a line such as `shop_data@100 > shop_data` for each volume that a plan fills.
+fn fills(plan: &PlannedRestore) -> Vec<String> {
+    let mut lines = Vec::new();
+    for step in &plan.steps {
+        let volumes = step.group.iter().flat_map(|group| &group.volumes).zip(&step.sources);
+        lines.extend(volumes.map(|(volume, source)| {
+            format!("{}@{} > {}", source.label, source.taken_at, volume.name)
+        }));
+    }
+    lines
+}
+
+/// Returns a cluster with `shop` on both nodes and `blog` on `a`, which were saved at the times 100 and 200.
+fn saved_cluster() -> Transaction {
+    let mut tx = cluster();
+    add_service(&mut tx, "shop_db", "a", &["shop_data"]);
+    add_service(&mut tx, "shop_web", "b", &["shop_files"]);
+    add_service(&mut tx, "blog_db", "a", &["blog_data"]);
+    save_all(&mut tx, 100);
+    save_all(&mut tx, 200);
+    tx
+}
+
+#[test]
+fn project_gets_only_its_own_data_as_of_the_time() {
+    let tx = saved_cluster();
+    let shop = || Scope::Services(services("shop", &[]));
+
+    assert_eq!(
+        fills(&plan(&tx, shop(), 0).unwrap()),
+        ["shop_data@200 > shop_data", "shop_files@200 > shop_files"]
+    );
+    assert_eq!(
+        fills(&plan(&tx, shop(), 199).unwrap()),
+        ["shop_data@100 > shop_data", "shop_files@100 > shop_files"]
+    );
+    assert!(matches!(plan(&tx, shop(), 99), Err(Error::NotFound(_))));
+}
+
+#[test]
+fn service_is_found_by_its_short_or_full_name() {
+    let tx = saved_cluster();
+
+    for named in
+        [services("shop", &["db"]), services("shop", &["shop_db"]), services("", &["shop_db"])]
+    {
+        assert_eq!(
+            fills(&plan(&tx, Scope::Services(named), 0).unwrap()),
+            ["shop_data@200 > shop_data"]
+        );
+    }
+    assert!(plan(&tx, Scope::Services(services("shop", &["db", "typo"])), 0).is_err());
+}
+
+#[test]
+fn volume_whose_last_backup_has_failed_gets_its_earlier_snapshot() {
+    let mut tx = saved_cluster();
+    save_nodes(&mut tx, &["b"], 300);
+
+    let planned = plan(&tx, Scope::Services(services("shop", &[])), 0).unwrap();
+
+    assert_eq!(fills(&planned), ["shop_data@200 > shop_data", "shop_files@300 > shop_files"]);
+}
+
+#[test]
+fn volume_without_a_snapshot_is_named() {
+    let mut tx = saved_cluster();
+    add_service(&mut tx, "shop_search", "a", &["shop_index"]);
+    save_nodes(&mut tx, &["b"], 300);
+
+    let planned = plan(&tx, Scope::Services(services("shop", &[])), 0).unwrap();
+
+    assert_eq!(planned.refusals, ["shop_index has no snapshot up to that time"]);
+}
+
+#[test]
+fn confirmed_plan_ignores_later_snapshots() {
+    let mut tx = saved_cluster();
+    let scope = || Scope::Services(services("blog", &[]));
+    let confirmed_at = plan(&tx, scope(), 0).unwrap().at;
+    save_all(&mut tx, 300);
+
+    let request = RestoreRequest { scope: Some(scope()), confirmed_at, ..Default::default() };
+    let planned = restore_plan::plan(&tx, &BackupSettings::default(), &request).unwrap();
+
+    assert_eq!(fills(&planned), ["blog_data@200 > blog_data"]);
+}
+
+#[test]
+fn volumes_of_two_projects_that_are_saved_together_are_restored_apart() {
+    let mut tx = cluster();
+    add_service(&mut tx, "blog_web", "a", &["media", "blog_cache"]);
+    add_service(&mut tx, "shop_web", "a", &["media", "shop_cache"]);
+    save_all(&mut tx, 100);
+
+    for project in ["blog", "shop"] {
+        let mut filled = fills(&plan(&tx, Scope::Services(services(project, &[])), 0).unwrap());
+        filled.retain(|line| !line.starts_with("media"));
+
+        assert_eq!(filled, [format!("{project}_cache@100 > {project}_cache")]);
+    }
+}
+
+#[test]
+fn data_of_a_node_that_is_down_needs_its_replacement() {
+    let mut tx = saved_cluster();
+    take_down(&mut tx, "a");
+
+    let planned = plan(&tx, Scope::Services(services("shop", &[])), 0).unwrap();
+
+    assert_eq!(fills(&planned), ["shop_files@200 > shop_files"]);
+    assert!(planned.refusals[0].contains("swarmctl node replace"), "{:?}", planned.refusals);
+}
+
+#[test]
+fn other_project_gets_the_data_at_the_same_paths() {
+    let mut tx = saved_cluster();
+    add_service(&mut tx, "staging_db", "b", &["staging_pg"]);
+
+    let planned = plan(&tx, from_shop(), 0).unwrap();
+
+    assert_eq!(fills(&planned), ["shop_data@200 > staging_pg"]);
+    assert!(planned.notices.iter().any(|notice| notice.starts_with("shop_files is left out")));
+    let users = &planned.steps[0].group.as_ref().unwrap().volumes[0].users;
+    assert!(users.iter().all(|user| !user.starts_with("shop")), "{users:?}");
+}
+
+#[test]
+fn restore_from_another_project_never_writes_to_its_volumes() {
+    let undeployed = saved_cluster();
+    let mut sharing = saved_cluster();
+    add_service(&mut sharing, "staging_db", "a", &["shop_data"]);
+    let mut crossed = saved_cluster();
+    add_service(&mut crossed, "staging_db", "b", &["shop_files"]);
+
+    for tx in [undeployed, sharing, crossed] {
+        let planned = plan(&tx, from_shop(), 0).unwrap();
+
+        assert_eq!(planned.steps, []);
+        assert_ne!(planned.refusals, [""; 0]);
+    }
+}
+
+#[test]
+fn lost_node_gets_back_the_data_of_all_its_projects_on_its_successor() {
+    let mut tx = saved_cluster();
+    take_down(&mut tx, "a");
+    let successors = [("a".to_owned(), "c".to_owned())].into();
+    let request = RestoreRequest {
+        scope: Some(Scope::LostNodeId("a".into())),
+        successors,
+        ..Default::default()
+    };
+
+    let planned = restore_plan::plan(&tx, &BackupSettings::default(), &request).unwrap();
+
+    assert_eq!(fills(&planned), ["blog_data@200 > blog_data", "shop_data@200 > shop_data"]);
+    assert!(planned.steps.iter().all(|step| step.node_id == "c"));
+}
+
+#[test]
+fn node_that_is_ready_is_not_lost() {
+    assert!(plan(&saved_cluster(), Scope::LostNodeId("a".into()), 0).is_err());
+}
+
+#[test]
+fn lost_data_without_a_snapshot_is_named() {
+    let mut tx = saved_cluster();
+    add_service(&mut tx, "new", "a", &["unsaved"]);
+    take_down(&mut tx, "a");
+
+    let planned = plan(&tx, Scope::LostNodeId("a".into()), 0).unwrap();
+
+    assert_eq!(planned.refusals, ["unsaved on a has no snapshot"]);
+}
+
+fn saved_group() -> Transaction {
+    let member = ComposeService {
+        is_typed: true,
+        project: "kv".into(),
+        group: "etcd".into(),
+        ..Default::default()
+    };
+
+    let mut tx = cluster();
+    add_compose_service(&mut tx, "kv_one", "a", &["kv_first"], Some(member.clone()));
+    add_compose_service(&mut tx, "kv_two", "b", &["kv_second"], Some(member));
+    save_all(&mut tx, 100);
+    tx
+}
+
+#[test]
+fn member_of_a_group_is_not_restored_while_another_has_data() {
+    let mut tx = saved_group();
+    take_down(&mut tx, "a");
+
+    let planned = plan(&tx, Scope::LostNodeId("a".into()), 0).unwrap();
+
+    assert_eq!(planned.steps, []);
+    assert!(
+        planned.notices[0].contains("swarmctl volume release kv_first"),
+        "{:?}",
+        planned.notices
+    );
+}
+
+#[test]
+fn all_members_are_restored_after_the_loss_of_all_servers() {
+    let planned = plan(&saved_group(), Scope::AllLostData(true), 0).unwrap();
+
+    assert_eq!(fills(&planned), ["kv_first@100 > kv_first", "kv_second@100 > kv_second"]);
+}
