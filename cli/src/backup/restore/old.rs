@@ -6,12 +6,14 @@ use std::{env, path::Path};
 use backup::Passphrase;
 use protocol::{
     backups::OLD_BACKUP_FILE,
+    remedy,
+    restore_plan::saved_name,
     swarm::{
         FetchBackupFileRequest, OldSnapshot, PlaceUse, PlannedRestore, RestoreRequest,
         RestoreSource, RestoreStep, RestoredServices, SavedGroup, SavedVolume, VolumeCatalog,
         restore_request::Scope,
     },
-    wire::ListServicesRequest,
+    wire::{ListServicesRequest, ServiceSpec},
 };
 use swarm_client::{Client, Error, error::reason};
 
@@ -27,7 +29,14 @@ pub(super) struct OldRestore {
     pub(super) plan: PlannedRestore,
     catalog: VolumeCatalog,
     archives: Archives,
-    selection: VolumeSelection,
+}
+
+/// What is restored of a backup, and what is not.
+#[derive(Default)]
+struct Choice<'c> {
+    volumes: Vec<&'c SavedVolume>,
+    notices: Vec<String>,
+    refusals: Vec<String>,
 }
 
 impl OldRestore {
@@ -48,22 +57,24 @@ impl OldRestore {
             .map_err(|why| Error::Failed(format!("cannot use the passphrase: {why}")))?;
         let (catalog, archives) = download(client, snapshot, passphrase).await?;
 
-        let mut plan =
-            PlannedRestore { at: snapshot.taken_at, now: times::now(), ..Default::default() };
-        let mut selection = select(&catalog, scope);
-        if matches!(scope, Scope::LostNodeId(_)) {
-            plan.notices = leave_out_members(client, &catalog, &mut selection).await?;
-        }
-        if selection.volumes.is_empty() && plan.notices.is_empty() {
+        let choice = match scope {
+            Scope::Services(wanted) => of_services(&catalog, wanted),
+            Scope::LostNodeId(node_id) => {
+                let present = restore::present_catalog(client).await?;
+                let listed = client.control.list_services(ListServicesRequest::default()).await?;
+                let specs = listed.into_inner().services.into_iter().filter_map(|one| one.spec);
+                of_lost_node(&catalog, &present, &Vec::from_iter(specs), node_id)
+            }
+            Scope::AllLostData(_) => {
+                Choice { volumes: catalog.volumes().collect(), ..Default::default() }
+            }
+        };
+        if choice.volumes.is_empty() && choice.notices.is_empty() {
             return Ok(None);
         }
 
-        plan.steps = steps(&catalog, &selection, snapshot.taken_at);
-        plan.notices.push(
-            "This snapshot is from release 0.6, so the restore ends if this command does."
-                .to_owned(),
-        );
-        Ok(Some(Self { plan, catalog, archives, selection }))
+        let plan = choice.into_plan(&catalog, snapshot.taken_at);
+        Ok(Some(Self { plan, catalog, archives }))
     }
 
     pub(super) async fn run(
@@ -71,24 +82,43 @@ impl OldRestore {
         client: &mut Client,
         request: &RestoreRequest,
     ) -> Result<(), Error> {
-        let Self { catalog, archives, mut selection, .. } = self;
-        if selection.volumes.is_empty() {
-            return Ok(());
-        }
+        let mut errors = Vec::from_iter(self.plan.refusals.iter().cloned().map(Error::Failed));
 
-        for (old, new) in &request.successors {
-            if catalog.groups.iter().any(|group| group.node_id == *old) {
-                selection.node.push(format!("{old}={new}"));
+        if !self.plan.steps.is_empty() {
+            let selection = self.selection(request);
+            // The question may have taken long.
+            client.reopen().await?;
+            errors.extend(
+                restore::restore(client.clone(), &self.catalog, self.archives, selection)
+                    .await
+                    .err(),
+            );
+        }
+        Error::combined(errors)
+    }
+
+    fn selection(&self, request: &RestoreRequest) -> VolumeSelection {
+        let mut selection = VolumeSelection::default();
+
+        for group in self.plan.steps.iter().filter_map(|step| step.group.as_ref()) {
+            let home = match &request.scope {
+                Some(Scope::LostNodeId(lost)) => lost,
+                Some(Scope::Services(_) | Scope::AllLostData(_)) | None => &group.node_id,
+            };
+            if let Some(successor) = request.successors.get(home) {
+                selection.node.push(format!("{}={successor}", group.node_id));
+            }
+
+            // Without names, all data that has survived is kept.
+            if !matches!(request.scope, Some(Scope::AllLostData(_))) {
+                selection.replace = true;
+                selection.volumes.extend(group.names());
+                selection
+                    .archive_ids
+                    .extend(group.volumes.iter().map(|one| one.archive_id.clone()));
             }
         }
-        // Without names, it also fails for data that the backup lacks.
-        if matches!(request.scope, Some(Scope::AllLostData(_))) {
-            selection.volumes.clear();
-        }
-
-        // The verification has blocked this thread, and the question may have taken long.
-        client.reopen().await?;
-        restore::restore(client.clone(), &catalog, archives, selection).await
+        selection
     }
 }
 
@@ -132,28 +162,10 @@ async fn download(
     Ok(opened)
 }
 
-/// Selects the saved volumes that a scope covers.
-fn select(catalog: &VolumeCatalog, scope: &Scope) -> VolumeSelection {
-    let mut selection = VolumeSelection { covers_all_replicas: true, ..Default::default() };
-    let mut volumes = Vec::from_iter(catalog.volumes());
+fn of_services<'c>(catalog: &'c VolumeCatalog, wanted: &RestoredServices) -> Choice<'c> {
+    let volumes = catalog.volumes().filter(|volume| is_wanted(volume, wanted, catalog));
 
-    match scope {
-        Scope::Services(wanted) => {
-            volumes.retain(|volume| is_wanted(volume, wanted, catalog));
-            selection.replace = true;
-        }
-        Scope::LostNodeId(node_id) => {
-            let groups = catalog.groups.iter().filter(|group| group.node_id == *node_id);
-            volumes = groups.flat_map(|group| &group.volumes).collect();
-            selection.from = Some(node_id.clone());
-        }
-        Scope::AllLostData(_) => {}
-    }
-
-    selection.volumes = volumes.into_iter().map(|volume| volume.name.clone()).collect();
-    selection.volumes.sort();
-    selection.volumes.dedup();
-    selection
+    Choice { volumes: volumes.collect(), ..Default::default() }
 }
 
 fn is_wanted(volume: &SavedVolume, wanted: &RestoredServices, catalog: &VolumeCatalog) -> bool {
@@ -179,59 +191,97 @@ fn uses_of<'c>(catalog: &'c VolumeCatalog, place: &'c str) -> impl Iterator<Item
     catalog.uses.iter().flat_map(|listed| &listed.uses).filter(move |one| one.place == place)
 }
 
-/// Takes out the data of each member of a group whose other members had data on other nodes. Old data could harm these, so
-/// the member has to rejoin them. Returns the notices about that.
-async fn leave_out_members(
-    client: &mut Client,
-    catalog: &VolumeCatalog,
-    selection: &mut VolumeSelection,
-) -> Result<Vec<String>, Error> {
-    let listed = client.control.list_services(ListServicesRequest::default()).await?.into_inner();
-    let specs = Vec::from_iter(listed.services.into_iter().filter_map(|service| service.spec));
-    let group_of = |one: &PlaceUse| {
-        let group = specs.iter().find(|spec| spec.name() == one.service)?.group()?;
-        Some((one.project.clone(), group))
+/// Chooses the data that is bound to a lost node now, wherever it was at the time of the backup.
+fn of_lost_node<'c>(
+    catalog: &'c VolumeCatalog,
+    present: &VolumeCatalog,
+    specs: &[ServiceSpec],
+    node_id: &str,
+) -> Choice<'c> {
+    let groups_of = |data: &SavedGroup| {
+        let uses = data.volumes.iter().flat_map(|volume| uses_of(present, &volume.name));
+        let group_of = |one: &PlaceUse| {
+            let group = specs.iter().find(|spec| spec.name() == one.service)?.group()?;
+            Some((one.project.clone(), group))
+        };
+        Vec::from_iter(uses.filter(|one| one.is_written).filter_map(group_of))
     };
+    let (lost, surviving): (Vec<_>, Vec<_>) =
+        present.groups.iter().partition(|data| data.node_id == node_id);
+    let groups_with_data = Vec::from_iter(surviving.into_iter().flat_map(groups_of));
 
-    let is_elsewhere = |saved: &&SavedGroup| Some(&saved.node_id) != selection.from.as_ref();
-    let surviving = catalog.groups.iter().filter(is_elsewhere).flat_map(|saved| &saved.volumes);
-    let groups_with_data = Vec::from_iter(
-        surviving.flat_map(|volume| uses_of(catalog, &volume.name)).filter_map(group_of),
-    );
+    let mut choice = Choice::default();
+    for data in lost {
+        // Older data would contradict what the other members have agreed on since.
+        if groups_of(data).iter().any(|group| groups_with_data.contains(group)) {
+            let release = |name: &String| remedy::release_volume(name).to_string();
+            choice.notices.push(format!(
+                "{} is not restored, because other members of its group have data: let it rejoin them with {}",
+                data.label(),
+                Vec::from_iter(data.names().iter().map(release)).join(" and ")
+            ));
+            continue;
+        }
 
-    let mut notices = Vec::new();
-    selection.volumes.retain(|name| {
-        let has_peers = |one: &&PlaceUse| group_of(one).is_some_and(|group| groups_with_data.contains(&group));
-        let Some(member) = uses_of(catalog, name).find(has_peers) else { return true };
-
-        notices.push(format!(
-            "{name} is not restored, because other members of the group of {} have data: release it \
-             with `swarmctl volume release`, and let that member rejoin them",
-            member.service
-        ));
-        false
-    });
-    Ok(notices)
-}
-
-fn steps(catalog: &VolumeCatalog, selection: &VolumeSelection, taken_at: i64) -> Vec<RestoreStep> {
-    let source_of = |volume: &SavedVolume| {
-        let label = volume.project_path().map_or(&volume.name, |original| &original.path);
-        RestoreSource { label: label.clone(), taken_at, ..Default::default() }
-    };
-
-    let mut steps = Vec::new();
-    for saved in &catalog.groups {
-        let mut group = saved.clone();
-        group.volumes.retain(|volume| selection.volumes.contains(&volume.name));
-
-        let is_of_node = selection.from.as_ref().is_none_or(|node_id| *node_id == group.node_id);
-        if is_of_node && !group.volumes.is_empty() {
-            let sources = group.volumes.iter().map(source_of).collect();
-            steps.push(RestoreStep { group: Some(group), sources, ..Default::default() });
+        for volume in &data.volumes {
+            match saved_copy(catalog, present, volume) {
+                Some(saved) => choice.volumes.push(saved),
+                None => choice
+                    .refusals
+                    .push(format!("{} on {} has no snapshot", volume.name, data.node_name)),
+            }
         }
     }
-    steps
+    choice
+}
+
+/// Finds a present volume in a backup. Its users tell the copies of several replicas apart.
+fn saved_copy<'c>(
+    catalog: &'c VolumeCatalog,
+    present: &VolumeCatalog,
+    volume: &SavedVolume,
+) -> Option<&'c SavedVolume> {
+    let name = saved_name(&volume.name, catalog, present);
+    let shares_user =
+        |saved: &SavedVolume| saved.users.iter().any(|user| volume.users.contains(user));
+
+    catalog.volumes().find(|saved| {
+        saved.name == name
+            && (shares_user(saved) || saved.users.is_empty() || volume.users.is_empty())
+    })
+}
+
+impl Choice<'_> {
+    fn into_plan(mut self, catalog: &VolumeCatalog, taken_at: i64) -> PlannedRestore {
+        let is_chosen = |volume: &SavedVolume| {
+            self.volumes.iter().any(|one| one.archive_id == volume.archive_id)
+        };
+        let source_of = |volume: &SavedVolume| {
+            let label = volume.project_path().map_or(&volume.name, |original| &original.path);
+            RestoreSource { label: label.clone(), taken_at, ..Default::default() }
+        };
+
+        let mut steps = Vec::new();
+        for mut group in catalog.groups.iter().cloned() {
+            group.volumes.retain(is_chosen);
+            if !group.volumes.is_empty() {
+                let sources = group.volumes.iter().map(source_of).collect();
+                steps.push(RestoreStep { group: Some(group), sources, ..Default::default() });
+            }
+        }
+
+        self.notices.push(
+            "This snapshot is from release 0.6, so the restore ends if this command does."
+                .to_owned(),
+        );
+        PlannedRestore {
+            steps,
+            notices: self.notices,
+            refusals: self.refusals,
+            at: taken_at,
+            now: times::now(),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -279,7 +329,11 @@ mod tests {
             services: services.iter().map(ToString::to_string).collect(),
             ..Default::default()
         };
-        select(&catalog(), &Scope::Services(wanted)).volumes
+        names(&of_services(&catalog(), &wanted))
+    }
+
+    fn names(choice: &Choice<'_>) -> Vec<String> {
+        choice.volumes.iter().map(|volume| volume.name.clone()).collect()
     }
 
     #[test]
@@ -293,11 +347,33 @@ mod tests {
     }
 
     #[test]
-    fn lost_node_replaces_no_present_data() {
-        let selection = select(&catalog(), &Scope::LostNodeId("n1".into()));
+    fn lost_node_gets_the_data_that_it_has_now() {
+        let mut present = catalog();
+        let [first, second] = &mut present.groups[..] else { panic!("it has two groups") };
+        std::mem::swap(&mut first.volumes[0], &mut second.volumes[1]);
+        first.volumes[1].name = "new".into();
 
-        assert_eq!(selection.volumes, ["lone", "shop_pg"]);
-        assert!(!selection.replace);
+        let saved = catalog();
+        let choice = of_lost_node(&saved, &present, &[], "n1");
+
+        assert_eq!(names(&choice), ["blog_posts"]);
+        assert_eq!(choice.refusals.len(), 1);
+    }
+
+    #[test]
+    fn member_of_a_group_is_not_restored_while_another_has_data() {
+        let member = |name: &str| {
+            let mut spec = ServiceSpec::default();
+            spec.annotations.get_or_insert_default().name = name.into();
+            spec.edit_facts(|facts| facts.group = "etcd".into());
+            spec
+        };
+
+        let saved = catalog();
+        let choice = of_lost_node(&saved, &saved, &[member("shop_db"), member("shop_web")], "n1");
+
+        assert_eq!(names(&choice), [""; 0]);
+        assert!(choice.notices[0].contains("volume release shop_pg"));
     }
 
     #[test]

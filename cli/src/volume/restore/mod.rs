@@ -50,9 +50,9 @@ pub(crate) struct VolumeSelection {
     /// Also restore volumes that already have data: their tasks are stopped, and the existing data is set aside
     #[arg(long)]
     pub(crate) replace: bool,
-    /// Whether the user has agreed that a name stands for the volumes of all replicas.
+    /// The archives that the names stand for, if the caller has chosen among those of several replicas.
     #[arg(skip)]
-    pub(crate) covers_all_replicas: bool,
+    pub(crate) archive_ids: Vec<String>,
 }
 
 /// The IDs of present nodes, by the IDs of nodes in the backup.
@@ -144,7 +144,7 @@ fn report_omissions(catalog: &VolumeCatalog, named: &[String]) {
 }
 
 /// Asks the leader how services mount their volumes and paths now.
-async fn present_catalog(client: &Client) -> Result<VolumeCatalog, Error> {
+pub(crate) async fn present_catalog(client: &Client) -> Result<VolumeCatalog, Error> {
     let request = ListGroupsRequest { with_project_paths: true };
     let answer = client.volume_backups().list_groups(request).await;
 
@@ -157,6 +157,12 @@ fn select<'c>(
     flags: &VolumeSelection,
 ) -> Result<Vec<&'c SavedGroup>, Error> {
     let mut groups: Vec<_> = catalog.groups.iter().collect();
+    if !flags.archive_ids.is_empty() {
+        let is_chosen = |volume: &SavedVolume| flags.archive_ids.contains(&volume.archive_id);
+        groups.retain(|group| group.volumes.iter().any(is_chosen));
+        return Ok(groups);
+    }
+
     if let Some(old) = &flags.from {
         groups.retain(|group| is_from(group, old));
         if groups.is_empty() {
@@ -173,7 +179,7 @@ fn select<'c>(
             )));
         }
         // The repair of one replica must not set the others back.
-        if flags.replace && !flags.covers_all_replicas && nodes.len() > 1 {
+        if flags.replace && nodes.len() > 1 {
             return Err(Error::usage(format!(
                 "the backup has volume {name} of {}: select one with --from",
                 nodes.join(", ")
