@@ -6,6 +6,7 @@ mod apps;
 mod audit;
 mod autolock;
 mod backup;
+mod backup_commands;
 mod backup_import;
 mod backup_scripts;
 mod backup_volumes;

@@ -1,0 +1,8 @@
+//! `swarmctl backup` and `swarmctl restore`, as an operator uses them.
+
+mod destinations;
+mod dumps;
+mod old_snapshots;
+mod projects;
+mod scene;
+mod sftp;
