@@ -42,8 +42,10 @@ pub enum Writers {
 /// What becomes of the mirrors when their [`Capture`] is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Afterwards {
-    /// They stay, so that the next capture copies only what has changed.
+    /// They stay, so that the next capture copies only what has changed. Without room for that, there is no capture.
     Keep,
+    /// They may fill more of the disk during their use, and the next sweep deletes them in that case.
+    KeepIfRoom,
     /// Those that this capture has created are deleted. They have no stable paths, and may fill more of the disk.
     Discard,
 }
@@ -55,7 +57,14 @@ pub struct Capture {
     pub volumes: Vec<CapturedVolume>,
     /// For how long the writers could not run.
     pub pause: Duration,
-    _mirrors: Vec<Mirror>,
+    mirrors: Vec<Mirror>,
+}
+
+impl Capture {
+    /// Returns once the disk is nearly full. An upload can take hours, and has to end then, because no sweep deletes its mirrors.
+    pub async fn await_full_disk(&self) -> StorageError {
+        store::await_full_disk(&self.mirrors).await
+    }
 }
 
 #[derive(Debug)]

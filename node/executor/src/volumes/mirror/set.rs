@@ -67,7 +67,7 @@ impl MirrorSet {
         let mut mirrors = BTreeMap::<usize, Mirror>::new();
         for (name, position) in positions {
             let opened = match afterwards {
-                Afterwards::Keep => store.lasting(&name).await,
+                Afterwards::Keep | Afterwards::KeepIfRoom => store.lasting(&name).await,
                 Afterwards::Discard => store.borrowed_or_temporary(&name),
             };
             mirrors.insert(position, opened.map_err(|error| unwritable(&store.folder, &error))?);
@@ -75,7 +75,7 @@ impl MirrorSet {
 
         let reserve = match afterwards {
             Afterwards::Keep => Reserve::Fifth,
-            Afterwards::Discard => Reserve::ForLog,
+            Afterwards::KeepIfRoom | Afterwards::Discard => Reserve::ForLog,
         };
         let effort = Effort::new(store.folder.clone(), reserve, progress.clone());
         Ok(Self { volumes, mirrors: mirrors.into_values().collect(), effort: Arc::new(effort) })

@@ -69,7 +69,7 @@ impl NodeVolumes {
                 is_single_file: is_single_file(volume),
             });
         }
-        Ok(Capture { volumes, pause, _mirrors: mirrors })
+        Ok(Capture { volumes, pause, mirrors })
     }
 
     async fn find_all(&self, asked: &[LocalVolume]) -> Result<Vec<LocalVolume>, CaptureError> {

@@ -14,6 +14,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use actors_agent::agent::traits::StorageError;
 use node_os::blocking::spawn_blocking;
 use protocol::swarm::LocalVolume;
 use ring::digest::{SHA256, digest};
@@ -184,6 +185,24 @@ impl MirrorStore {
             Arc::strong_count(slot) > 1 || slot.index.try_lock().is_ok_and(|index| index.is_some())
         };
         self.slots.borrow_mut().retain(|_, slot| knows_something(slot));
+    }
+}
+
+/// Waits until the disk of some mirrors lacks the reserve for the log, and has them deleted after their use.
+pub(super) async fn await_full_disk(mirrors: &[Mirror]) -> StorageError {
+    loop {
+        sleep(SWEEP_INTERVAL).await;
+
+        if let Some(mirror) =
+            mirrors.iter().find(|mirror| !Reserve::ForLog.allows(&mirror.folder, 0))
+        {
+            mirrors.iter().for_each(Mirror::discard);
+
+            let store = mirror.folder.parent().unwrap_or(&mirror.folder).display();
+            return StorageError(format!(
+                "the disk of {store} is nearly full, so the copy of the data was deleted: free some space there"
+            ));
+        }
     }
 }
 

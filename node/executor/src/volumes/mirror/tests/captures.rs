@@ -256,6 +256,10 @@ async fn mirror_never_takes_the_last_fifth_of_its_disk() {
     node.capture("data", Afterwards::Discard).await.expect("it is not kept");
     node.await_no_mirrors();
 
+    node.capture("data", Afterwards::KeepIfRoom).await.expect("it need not be kept");
+    node.volumes.mirrors.sweep().await;
+    node.await_no_mirrors();
+
     node.run("head -c 40M /dev/zero >>volumes/data/large");
     assert!(node.obstacle_to(Afterwards::Discard).await.contains("does not fit"));
 }
@@ -276,5 +280,20 @@ async fn full_disk_gets_the_space_of_its_mirrors_back() {
 
     drop(uploading);
     node.volumes.mirrors.sweep().await;
+    node.await_no_mirrors();
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+async fn upload_learns_that_the_disk_needs_the_space_of_its_mirror() {
+    let node = Node::new(Some("300m"));
+    let uploading = node.capture("data", Afterwards::Keep).await.unwrap();
+    tokio::time::pause();
+    assert!(timeout(Duration::from_hours(1), uploading.await_full_disk()).await.is_err());
+
+    let _others = fill(&node, 50);
+    timeout(Duration::from_hours(1), uploading.await_full_disk()).await.unwrap();
+
+    drop(uploading);
     node.await_no_mirrors();
 }
