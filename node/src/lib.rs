@@ -8,6 +8,7 @@ pub use node_daemon::{
 pub use node_executor as executor;
 pub use node_ingress as ingress;
 pub use node_os::{clock, crypto, thread};
+pub use node_restic as restic;
 pub use node_shim as shim;
 pub use node_tools::{arguments, bench, check, dev, variables};
 pub use node_transport::{identity, incoming, join, listen_addresses, managers, remote, socket};

@@ -112,7 +112,15 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     (
         "node-executor",
-        &["actors-*", "network", "node-containers", "node-csi", "node-os", "node-processes"],
+        &[
+            "actors-*",
+            "network",
+            "node-containers",
+            "node-csi",
+            "node-os",
+            "node-processes",
+            "node-restic",
+        ],
     ),
     ("node-transport", &["actors-*", "node-os"]),
     ("node-api", &["actors-*", "node-images", "node-os", "node-transport", "rollout"]),

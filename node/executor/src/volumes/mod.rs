@@ -1,7 +1,9 @@
 //! The volumes of this node: those of the cluster, and the local ones of both executors.
 
 mod archive;
+mod carrier;
 mod contents;
+mod delivery;
 mod end_mark;
 mod foreign;
 mod identity;
@@ -11,6 +13,7 @@ mod project_data;
 mod project_paths;
 mod receive;
 mod sent_image;
+mod snapshot;
 mod staging;
 mod transfer;
 mod usage;
@@ -26,6 +29,7 @@ use actors_agent::agent::traits::{NodeStorage, StorageError, StorageFuture, Tran
 use actors_runtime::{csi::PluginError, supervision::Tree};
 use futures_util::future::LocalBoxFuture;
 use node_os::background::supervise;
+use node_restic::Programs;
 use protocol::{
     local_volume::{DOCKER, PROCESS, is_name},
     swarm::{
@@ -34,7 +38,7 @@ use protocol::{
     },
     wire::VolumeAssignment,
 };
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
 
 use self::{mirror::MirrorStore, usage::VolumeMeter};
 use super::{
@@ -59,6 +63,10 @@ pub struct NodeVolumes {
     /// One permit: the node pauses containers for one backup at a time.
     pausing: Arc<Semaphore>,
     mirrors: MirrorStore,
+    /// `None` on a node that handles no snapshots.
+    restic: Option<Programs>,
+    /// Each restore of a snapshot holds a receiver, also while it waits for its turn.
+    snapshot_restores: watch::Sender<()>,
 }
 
 impl NodeVolumes {
@@ -88,7 +96,19 @@ impl NodeVolumes {
             receiving: Arc::new(Semaphore::new(1)),
             pausing: Arc::new(Semaphore::new(1)),
             mirrors: MirrorStore::new(mirror_folder),
+            restic: None,
+            snapshot_restores: watch::Sender::new(()),
         }
+    }
+
+    /// Lets the node store and restore snapshots.
+    #[must_use]
+    pub fn with_restic(self, programs: Programs) -> Self {
+        Self { restic: Some(programs), ..self }
+    }
+
+    fn restic(&self) -> Result<&Programs, StorageError> {
+        self.restic.as_ref().ok_or_else(|| StorageError("it handles no snapshots".to_owned()))
     }
 
     /// Starts a child of `tree` that deletes the mirrors which are idle, or whose disk needs the space.

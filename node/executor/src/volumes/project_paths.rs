@@ -13,16 +13,14 @@ use node_os::blocking::spawn_blocking;
 use protocol::{
     local_volume::DOCKER,
     project_path::FILE_NAME,
-    swarm::{ArchivePart, FolderState, LocalVolume, MountPlace, ProjectPath},
+    swarm::{FolderState, LocalVolume, MountPlace, ProjectPath},
 };
-use tokio::sync::mpsc;
 
 use super::{
-    NodeVolumes, archive,
+    NodeVolumes,
+    delivery::Delivery,
     identity::fingerprint,
-    staging::{
-        StagingGuard, available_bytes, create_empty, failed, on_disk, rename, sync, take_turn,
-    },
+    staging::{StagingGuard, available_bytes, create_empty, failed, on_disk, rename, sync},
 };
 
 /// The folder beside a path in which its archive is unpacked.
@@ -112,26 +110,25 @@ impl NodeVolumes {
         Ok(listed)
     }
 
-    /// Replaces a path by the content of an archive. Present files get the ending of `aside_name`, and are returned.
+    /// Replaces a path by the content of an archive or a snapshot. Present files get the ending of `aside_name`, and are returned.
     pub(super) async fn restore_path(
         &self,
         original: &ProjectPath,
         aside_name: Option<&str>,
-        parts: mpsc::Receiver<ArchivePart>,
+        delivery: Delivery<'_>,
     ) -> Result<Option<LocalVolume>, StorageError> {
-        let turn = take_turn(&self.receiving).await?;
+        let turn = delivery.take_turn(&self.receiving).await?;
         let path = on_disk(original.path.as_ref(), prepare_parent).await?;
         let staging = StagingGuard { path: path.with_file_name(STAGING_FOLDER), turn: Some(turn) };
 
         on_disk(&staging.path, create_empty).await?;
-        archive::unpack(&staging.path, parts).await?;
-        on_disk(&staging.path, sync).await?;
+        let unpacked = delivery.fill(&staging.path).await?;
 
-        let content = if original.is_file { &staging.path.join(FILE_NAME) } else { &staging.path };
+        let content = if original.is_file { &unpacked.join(FILE_NAME) } else { &unpacked };
         if let Some(file) = self.journaled_file(content) {
             let copy_journals =
                 move |unpacked: &Path| file.copy_journals_from(&JournaledFile::in_folder(unpacked));
-            on_disk(&staging.path, copy_journals).await?;
+            on_disk(&unpacked, copy_journals).await?;
         }
 
         let set_aside = self.make_room(original, aside_name).await?;

@@ -1,4 +1,4 @@
-//! Receives a local volume. The archive is unpacked into a staging directory, which replaces the
+//! Receives a local volume. An archive or a snapshot is unpacked into a staging directory, which replaces the
 //! volume's directory once all files are on the disk. A crash therefore never leaves a volume with
 //! part of the content.
 //!
@@ -15,12 +15,14 @@ use std::{
 use actors_agent::agent::traits::StorageError;
 use protocol::{
     local_volume::DOCKER,
-    swarm::{ArchivePart, LocalVolume, RemoveLocalVolumeRequest},
+    swarm::{LocalVolume, RemoveLocalVolumeRequest},
 };
-use tokio::sync::mpsc;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
-    NodeVolumes, archive, project_paths, sent_image,
+    NodeVolumes,
+    delivery::Delivery,
+    project_paths, sent_image,
     staging::{
         StagingGuard, available_bytes, create_empty, delete, failed, on_disk, rename, sync,
         take_turn,
@@ -50,31 +52,39 @@ impl NodeVolumes {
         // Files in the volume are no obstacle yet, because the transfer may set them aside.
         self.inspect_target(volume).await?;
 
+        // A second restore must get as far as waiting for its turn. It then removes the temporary volume.
+        if self.snapshot_restores.receiver_count() > 0 {
+            let incoming = self.create(&volume.executor, INCOMING, &BTreeMap::new()).await?;
+            return on_disk(&incoming, project_paths::free_bytes).await;
+        }
+
         let measure = async |staging: &Path| on_disk(staging, available_bytes).await;
-        self.with_staging(volume, measure).await
+        self.with_staging(volume, take_turn(&self.receiving).await?, measure).await
     }
 
-    /// Fills a volume from an archive. If the volume has files, they move to a new volume called
+    /// Fills a volume. If the volume has files, they move to a new volume called
     /// `aside_name`, which is returned.
     pub(super) async fn receive(
         &self,
         volume: &LocalVolume,
         aside_name: Option<&str>,
-        parts: mpsc::Receiver<ArchivePart>,
+        delivery: Delivery<'_>,
     ) -> Result<Option<LocalVolume>, StorageError> {
+        let _restore = delivery.snapshot.is_some().then(|| self.snapshot_restores.subscribe());
+
         if let Some(original) = &volume.project_path {
-            return self.restore_path(original, aside_name, parts).await;
+            return self.restore_path(original, aside_name, delivery).await;
         }
 
         self.check_target(volume, aside_name).await?;
+        let turn = delivery.take_turn(&self.receiving).await?;
 
         let unpack_and_install = async |staging: &Path| {
             self.copy_owner_and_mode(volume, staging).await?;
-            archive::unpack(staging, parts).await?;
-            on_disk(staging, sync).await?;
-            self.install(staging, volume, aside_name).await
+            let content = delivery.fill(staging).await?;
+            self.install(&content, volume, aside_name).await
         };
-        self.with_staging(volume, unpack_and_install).await
+        self.with_staging(volume, turn, unpack_and_install).await
     }
 
     /// Returns what a volume contains. Fails if its directory cannot be replaced, because the
@@ -127,10 +137,9 @@ impl NodeVolumes {
     async fn with_staging<T>(
         &self,
         volume: &LocalVolume,
+        turn: OwnedSemaphorePermit,
         work: impl AsyncFnOnce(&Path) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        let turn = take_turn(&self.receiving).await?;
-
         // The directory is inside a temporary volume of the same executor, so that a rename can
         // move it into place.
         let incoming = self.create(&volume.executor, INCOMING, &BTreeMap::new()).await?;
@@ -151,7 +160,7 @@ impl NodeVolumes {
         result
     }
 
-    /// Makes the staging directory the content of a volume. Returns the new volume with the
+    /// Makes a staged directory the content of a volume. Returns the new volume with the
     /// previous files, if there were any.
     async fn install(
         &self,

@@ -1,4 +1,4 @@
-//! Answers the leader's requests to measure, send and receive a local volume.
+//! Answers the leader's requests to measure, send, save and receive a local volume.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use super::{
     ANY_EXECUTOR, NodeVolumes,
     archive::{self, FileChanges},
+    delivery::{Delivery, SnapshotDelivery},
     receive::INCOMING,
 };
 
@@ -29,6 +30,10 @@ impl NodeVolumes {
                 return Ok(());
             };
             return output.send(TransferResponse::Original(outcome.into())).await;
+        }
+
+        if let Some(order) = &request.snapshot {
+            return Box::pin(self.save_snapshot(order, parts, &output)).await;
         }
 
         let action = request.action();
@@ -54,10 +59,18 @@ impl NodeVolumes {
             }
             // There is an answer only if the volume had files, which have moved to the new volume
             // `aside_name`.
-            Action::Receive => match self.receive(&volume, aside_name, parts).await? {
-                Some(set_aside) => TransferResponse::SetAside(Box::new(set_aside)),
-                None => return Ok(()),
-            },
+            Action::Receive => {
+                let snapshot = match &request.source {
+                    Some(source) => {
+                        Some(SnapshotDelivery { source, programs: self.restic()?, output: &output })
+                    }
+                    None => None,
+                };
+                match self.receive(&volume, aside_name, Delivery { parts, snapshot }).await? {
+                    Some(set_aside) => TransferResponse::SetAside(Box::new(set_aside)),
+                    None => return Ok(()),
+                }
+            }
         };
         output.send(answer).await
     }
