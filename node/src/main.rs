@@ -73,6 +73,9 @@ fn main() -> ExitCode {
     if thawer::requested() {
         thawer::main();
     }
+    if node_restic::relay::requested() {
+        node_restic::relay::main();
+    }
 
     let outcome = match Arguments::of_process() {
         Ok(arguments) => run(arguments),
@@ -125,7 +128,7 @@ fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
             }
             Some(Command::Bench(options)) => bench::run(*options, asked_to_end(&ENDS_BY)?).await,
             Some(Command::Restore(options)) => recovery::restore(options, &configuration).await,
-            Some(Command::Inspect(options)) => recovery::inspect(options),
+            Some(Command::Inspect(options)) => recovery::inspect(options).await,
             Some(Command::Repair(options)) => recovery::repair(options, &configuration).await,
             Some(Command::Check(configuration)) => check::run(&configuration).await,
             Some(Command::StopProcesses) => stop_processes(&configuration).await,

@@ -29,12 +29,16 @@ pub const TASKS: &str = "worker/processes";
 pub const CONTAINERS: &str = "worker/containers";
 /// The copies of volumes from which backups are made.
 pub(crate) const MIRRORS: &str = "worker/mirrors";
+/// The cache and the temporary files of restic.
+pub(crate) const RESTIC: &str = "worker/restic";
 pub(crate) const NETWORK: &str = "worker/network";
 pub(crate) const SOCKETS: &str = "worker/sockets";
 /// The sockets of containers that are no tasks. They stay when the node leaves its cluster.
 pub(crate) const CONTAINER_SOCKETS: &str = "sockets";
 /// A file that exists from a start with `--force-new-cluster` until a start without it.
 pub(crate) const FORCED: &str = "force-new-cluster.done";
+/// A file that exists while `swarmd restore` writes the files of a manager.
+pub(crate) const RESTORING: &str = "restore.unfinished";
 /// The audit log.
 pub(crate) const AUDIT: &str = "audit.log";
 /// The settings of `cluster init` or `cluster join`.

@@ -17,9 +17,27 @@ use crate::{
 const WORK_FACTOR: u8 = if cfg!(test) { 2 } else { 18 };
 const WORK_FACTOR_MAX: u8 = WORK_FACTOR + 2;
 
+/// The cost for a file that exists only on its way into a repository of restic: 16 MiB and a twentieth of a second.
+const LIGHT_WORK_FACTOR: u8 = if cfg!(test) { 1 } else { 14 };
+
 pub(crate) fn encrypt<W: Write>(file: W, passphrase: &Passphrase) -> io::Result<StreamWriter<W>> {
+    encrypt_with(file, passphrase, WORK_FACTOR)
+}
+
+pub(crate) fn encrypt_lightly<W: Write>(
+    file: W,
+    passphrase: &Passphrase,
+) -> io::Result<StreamWriter<W>> {
+    encrypt_with(file, passphrase, LIGHT_WORK_FACTOR)
+}
+
+fn encrypt_with<W: Write>(
+    file: W,
+    passphrase: &Passphrase,
+    work_factor: u8,
+) -> io::Result<StreamWriter<W>> {
     let mut recipient = scrypt::Recipient::new(passphrase.0.clone());
-    recipient.set_work_factor(WORK_FACTOR);
+    recipient.set_work_factor(work_factor);
 
     let encryptor =
         Encryptor::with_recipients(iter::once(&recipient as _)).map_err(io::Error::other)?;

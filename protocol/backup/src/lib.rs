@@ -26,7 +26,7 @@ use std::io::{self, Read, Write};
 use age::stream::StreamWriter;
 use prost::Message;
 use protocol::{
-    swarm::{BackupHeader, BackupPart, BlobPart},
+    swarm::{BackupHeader, BackupPart},
     wire::StoreSnapshot,
 };
 
@@ -53,12 +53,17 @@ enum Encoding<W> {
 impl<W: Write> BackupWriter<W> {
     /// Begins a file. It takes about a second.
     pub fn new(file: W, passphrase: &Passphrase) -> io::Result<Self> {
-        Self::begin(file, passphrase, MAGIC)
+        Self::begin(encryption::encrypt(file, passphrase)?, MAGIC)
+    }
+
+    /// Begins a file that restic encrypts again. Its key takes less time and memory to derive.
+    pub fn for_repository(file: W, passphrase: &Passphrase) -> io::Result<Self> {
+        Self::begin(encryption::encrypt_lightly(file, passphrase)?, MAGIC)
     }
 
     /// Begins a file that also gets volumes, and must end with their catalog.
     pub fn with_volumes(file: W, passphrase: &Passphrase) -> io::Result<Self> {
-        Self::begin(file, passphrase, MAGIC_WITH_VOLUMES)
+        Self::begin(encryption::encrypt(file, passphrase)?, MAGIC_WITH_VOLUMES)
     }
 
     /// Begins a file whose volumes and images are not encrypted, so that a backup program can tell what has changed.
@@ -67,8 +72,7 @@ impl<W: Write> BackupWriter<W> {
         Ok(Self(Encoding::PlainData(PlainWriter::new(file, passphrase)?)))
     }
 
-    fn begin(file: W, passphrase: &Passphrase, magic: &[u8]) -> io::Result<Self> {
-        let mut stream = encryption::encrypt(file, passphrase)?;
+    fn begin(mut stream: StreamWriter<W>, magic: &[u8]) -> io::Result<Self> {
         stream.write_all(magic)?;
         Ok(Self(Encoding::Encrypted(stream)))
     }
@@ -97,23 +101,7 @@ pub fn read(
     passphrase: &Passphrase,
     add: impl FnMut(StoreSnapshot),
 ) -> Result<BackupHeader, Error> {
-    read_with_blobs(file, passphrase, add, drop)
-}
-
-/// Reads a whole backup. Passes its objects to `add`, and the blobs of its images to `add_blob`.
-/// Both are complete and unchanged only if this succeeds.
-pub fn read_with_blobs(
-    file: impl Read,
-    passphrase: &Passphrase,
-    add: impl FnMut(StoreSnapshot),
-    mut add_blob: impl FnMut(BlobPart),
-) -> Result<BackupHeader, Error> {
-    let contents = read_parts(file, passphrase, add, |part| {
-        if let Some(blob) = part.blob {
-            add_blob(blob);
-        }
-    })?;
-    Ok(contents.header)
+    Ok(read_parts(file, passphrase, add, drop)?.header)
 }
 
 /// Reads a whole backup. Passes its decoded objects to `add`, and every part to `add_part`.

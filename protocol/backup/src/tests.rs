@@ -4,7 +4,7 @@ use age::secrecy::ExposeSecret;
 use proptest::prelude::*;
 use protocol::{
     local_volume::ArchiveChecksum,
-    swarm::{SavedGroup, SavedVolume, VolumeCatalog, VolumePart, volume_part::Content},
+    swarm::{BlobPart, SavedGroup, SavedVolume, VolumeCatalog, VolumePart, volume_part::Content},
     wire::{Secret, SecretSpec},
 };
 

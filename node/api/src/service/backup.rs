@@ -12,6 +12,7 @@ use futures_util::{
 use node_images::{BlobStore, PartStream, blocking};
 use node_os::blocking::spawn_blocking;
 use node_transport::identity::Identity;
+use prost_types::Timestamp;
 use protocol::{
     objects::Kind,
     swarm::{BackupHeader, BackupPart, ExportRequest, StoredImage, backups_server::Backups},
@@ -36,7 +37,7 @@ const BACKUPS_MAX: usize = 2;
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reads the identity of this node from its files. It blocks.
-type ReadIdentity = Arc<dyn Fn() -> anyhow::Result<Identity> + Send + Sync>;
+pub type ReadIdentity = Arc<dyn Fn() -> anyhow::Result<Identity> + Send + Sync>;
 
 /// Serves backups.
 #[derive(Clone)]
@@ -134,13 +135,8 @@ impl BackupService {
         let header = BackupHeader {
             blob_count: blobs.readers.len() as u64,
             missing_blob_count: blobs.missing_count as u64,
-            cluster_id: identity.cluster_id().to_string(),
-            index: view.index(),
             may_be_behind: source == ViewSource::LocalStore,
-            created_at: Some(self.clock.now()),
-            object_count: Kind::ALL.iter().map(|kind| view.count(*kind) as u64).sum(),
-            certificate: identity.chain.pem().into(),
-            private_key: identity.key_file.key.secret_pkcs8_der().to_vec().into(),
+            ..backup_header(&identity, &view, self.clock.now())
         };
         let mut all = backup_parts(header, view, blobs.readers);
 
@@ -166,8 +162,7 @@ impl BackupService {
         view: &View,
         request: &ExportRequest,
     ) -> Result<BackupBlobs, Status> {
-        let blobs = view.all_states::<StoredImage>().flat_map(|image| image.blobs);
-        let digests = BTreeSet::from_iter(blobs.map(|blob| blob.digest));
+        let digests = image_digests(view);
         let count = digests.len();
 
         let store = match &self.blobs {
@@ -184,13 +179,30 @@ impl BackupService {
     }
 }
 
-/// Returns the parts of a backup in order. Each part is encoded or read only when it is needed. Objects are
-/// gathered up to about `PART_BYTES`, so that a small object does not cost a message of its own.
-fn backup_parts(
-    header: BackupHeader,
-    view: View,
-    blobs: Vec<PartStream>,
-) -> BoxStream<'static, Result<BackupPart, Status>> {
+/// Returns the digests of the blobs that the images of a view consist of.
+pub fn image_digests(view: &View) -> BTreeSet<String> {
+    let blobs = view.all_states::<StoredImage>().flat_map(|image| image.blobs);
+    blobs.map(|blob| blob.digest).collect()
+}
+
+/// Returns the header of the leader's backup of a view, without images.
+pub fn backup_header(identity: &Identity, view: &View, now: Timestamp) -> BackupHeader {
+    BackupHeader {
+        blob_count: 0,
+        missing_blob_count: image_digests(view).len() as u64,
+        cluster_id: identity.cluster_id().to_string(),
+        index: view.index(),
+        may_be_behind: false,
+        created_at: Some(now),
+        object_count: Kind::ALL.iter().map(|kind| view.count(*kind) as u64).sum(),
+        certificate: identity.chain.pem().into(),
+        private_key: identity.key_file.key.secret_pkcs8_der().to_vec().into(),
+    }
+}
+
+/// Returns the parts with the header and the objects. Each is encoded only when it is needed. Objects are gathered up to
+/// about `PART_BYTES`, so that a small object does not cost a message of its own.
+pub fn object_parts(header: BackupHeader, view: View) -> impl Iterator<Item = BackupPart> + Send {
     let first = BackupPart { header: Some(header), ..BackupPart::default() };
 
     let mut fields = view.encode_fields();
@@ -204,9 +216,18 @@ fn backup_parts(
         Some(BackupPart { objects: objects.into(), ..BackupPart::default() })
     });
 
+    iter::once(first).chain(objects)
+}
+
+/// Returns all parts of a backup in order. A blob is read only when it is needed.
+fn backup_parts(
+    header: BackupHeader,
+    view: View,
+    blobs: Vec<PartStream>,
+) -> BoxStream<'static, Result<BackupPart, Status>> {
     let blobs = stream::iter(blobs)
         .flatten()
         .map_ok(|part| BackupPart { blob: Some(part), ..BackupPart::default() });
 
-    stream::iter(iter::once(first).chain(objects).map(Ok)).chain(blobs).boxed()
+    stream::iter(object_parts(header, view).map(Ok)).chain(blobs).boxed()
 }

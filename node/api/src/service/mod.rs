@@ -110,7 +110,7 @@ pub use self::{
     access::{Access, CallerAddress},
     api_layer::{ApiLayer, GrpcCalls},
     audit::audited,
-    backup::BackupService,
+    backup::{BackupService, ReadIdentity, backup_header, image_digests, object_parts},
     ca::CaService,
     control::Control,
     diagnostics::Diagnostics,

@@ -50,14 +50,15 @@ use tokio::{
 
 use super::{
     NodeContext,
-    executor::{StorageParts, node_executor},
+    executor::{BackupFolders, StorageParts, node_executor},
     on_lost,
     removal::{Rejected, mark},
 };
 use crate::{
     configuration::Configuration,
     state_directory::{
-        CLUSTER_VOLUMES, CONTAINERS, LOCAL_VOLUMES, MIRRORS, NETWORK, SOCKETS, TASKS, WORKER,
+        CLUSTER_VOLUMES, CONTAINERS, LOCAL_VOLUMES, MIRRORS, NETWORK, RESTIC, SOCKETS, TASKS,
+        WORKER,
     },
     task_database::SledDatabase,
 };
@@ -83,7 +84,7 @@ pub(super) async fn start_agent(
     let (proxy_thread, (ingress, network)) = start_ingress(node, &node_id, open_files.hard).await?;
     let processes = process_config(node, &payload_folder, open_files, ingress)?;
     let containers = container_config(node, &node_id, payload_folder)?;
-    let mirror_folder = volume_folder(node, MIRRORS)?;
+    let backups = backup_folders(node)?;
     let kind = configuration.executor;
     let proxy = node.sources.proxy.clone();
     let database = SledDatabase::open(&worker)?;
@@ -130,7 +131,7 @@ pub(super) async fn start_agent(
             listener: Rc::new(listener),
         };
 
-        let storage = StorageParts { cluster, mirror_folder };
+        let storage = StorageParts { cluster, backups };
         let (executor, facilities) =
             node_executor(&tree, kind, processes, containers, storage, network, proxy);
         let dependencies = agent::AgentDependencies {
@@ -181,6 +182,11 @@ async fn replace_key(wanted: watch::Sender<bool>, renewer: Address<Renewer>) {
 
 fn volume_folder(node: &NodeContext, name: &str) -> Result<PathBuf> {
     node.state.folder(name)?.canonicalize().context("cannot open volume directory")
+}
+
+fn backup_folders(node: &NodeContext) -> Result<BackupFolders> {
+    let mirrors = volume_folder(node, MIRRORS)?;
+    Ok(BackupFolders { mirrors, restic: node.state.path().join(RESTIC) })
 }
 
 fn process_config(

@@ -7,11 +7,17 @@ use actors_runtime::supervision::Tree;
 use network::NodeNetwork;
 use node_containers::DockerExecutor;
 use node_executor::{ClusterVolumes, NodeExecutor, NodeVolumes, ProcessExecutor, docker};
+use node_restic::Programs;
 
 /// What the volumes of a node need beside its executors.
 pub(super) struct StorageParts {
     pub(super) cluster: ClusterVolumes,
-    pub(super) mirror_folder: PathBuf,
+    pub(super) backups: BackupFolders,
+}
+
+pub(super) struct BackupFolders {
+    pub(super) mirrors: PathBuf,
+    pub(super) restic: PathBuf,
 }
 
 /// Builds the executor of the node's tasks, and the agent's handles on the proxies, the networks
@@ -33,8 +39,9 @@ pub(super) fn node_executor(
     let engine = containers.obstacle();
     let disks = node_executor::watch_disks(tree, containers.folders(), volume_folder);
 
-    let StorageParts { cluster, mirror_folder } = storage;
-    let volumes = Rc::new(NodeVolumes::new(kind, cluster, &processes, &containers, mirror_folder));
+    let StorageParts { cluster, backups } = storage;
+    let volumes = NodeVolumes::new(kind, cluster, &processes, &containers, backups.mirrors);
+    let volumes = Rc::new(volumes.with_restic(Programs::new(&backups.restic)));
     volumes.supervise(tree);
 
     let facilities = NodeFacilities {

@@ -10,11 +10,14 @@ use std::{
 use actors_state::{log::LogDamage, store::View};
 use anyhow::{Context, Result, bail, ensure};
 use backup::Contents;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use protocol::{objects::Object, swarm::VolumeCatalog};
 
 use super::{
-    read_backup,
+    input::BackupInput,
+    newest_backup::NewestBackup,
+    old_cluster::answering_managers,
+    overview::BackupOverview,
     stopped_manager::{LoggedState, open_identity, read_state},
 };
 use crate::state_directory::{CERTIFICATES, LOCK, RAFT};
@@ -28,13 +31,48 @@ pub struct InspectOptions {
     /// File with the unlock key of a locked manager
     #[arg(long, value_name = "PATH")]
     unlock_key_file: Option<PathBuf>,
+    /// Inspect the newest backup at the destination in this file of `swarmctl backup init`; `-` for standard input
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["path", "passphrase_file", "unlock_key_file"])]
+    recovery_file: Option<PathBuf>,
+    /// With `json`, print the time, the nodes and the data of that backup, and which of its managers answer
+    #[arg(long, value_enum, requires = "recovery_file", conflicts_with = "path")]
+    format: Option<InspectFormat>,
+    /// Do not try whether its managers answer
+    #[arg(long, requires = "format", conflicts_with = "path")]
+    rehearse: bool,
     /// A backup, or the state directory of a stopped manager
-    path: PathBuf,
+    #[arg(required_unless_present = "recovery_file")]
+    path: Option<PathBuf>,
 }
 
-/// Prints one line for each object.
-pub fn inspect(options: InspectOptions) -> Result<()> {
-    let InspectOptions { passphrase_file, unlock_key_file, path } = options;
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum InspectFormat {
+    Json,
+}
+
+/// Prints one line for each object, or an overview for programs.
+pub async fn inspect(options: InspectOptions) -> Result<()> {
+    let Some(recovery_file) = &options.recovery_file else { return inspect_path(options) };
+
+    let backup = Box::pin(NewestBackup::find(recovery_file)).await?;
+    let (contents, view) = backup.input.read_view(|_| {}, |index| index)?;
+    let Some(InspectFormat::Json) = options.format else {
+        return check_printed(print(&view, Some(&contents)));
+    };
+
+    let answering = if options.rehearse {
+        Vec::new()
+    } else {
+        answering_managers(&view, &backup.manager_addresses()).await?
+    };
+    let overview = BackupOverview::new(&backup, &contents.header, &view, answering)?;
+    check_printed(writeln!(io::stdout(), "{}", serde_json::to_string(&overview)?))
+}
+
+fn inspect_path(options: InspectOptions) -> Result<()> {
+    let InspectOptions { passphrase_file, unlock_key_file, path, .. } = options;
+    let path = path.expect("the parser requires it without a recovery file");
+
     let (view, contents) = if path.is_dir() {
         let LoggedState { view, damage, .. } = read_directory(&path, unlock_key_file.as_deref())
             .with_context(|| format!("cannot inspect {}", path.display()))?;
@@ -47,11 +85,16 @@ pub fn inspect(options: InspectOptions) -> Result<()> {
     } else {
         fs::metadata(&path).with_context(|| format!("cannot inspect {}", path.display()))?;
         let passphrase_file = passphrase_file.context("a backup needs --passphrase-file")?;
-        let (contents, view) = read_backup(&path, &passphrase_file, |_| {}, |index| index)?;
+        let input = BackupInput::of_file(&path, &passphrase_file)?;
+        let (contents, view) = input.read_view(|_| {}, |index| index)?;
         (view, Some(contents))
     };
 
-    match print(&view, contents.as_ref()) {
+    check_printed(print(&view, contents.as_ref()))
+}
+
+fn check_printed(printed: io::Result<()>) -> Result<()> {
+    match printed {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         printed => printed.context("cannot write to standard output"),
     }

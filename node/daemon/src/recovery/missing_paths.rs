@@ -4,13 +4,15 @@ use std::{collections::BTreeSet, path::Path};
 
 use actors_state::store::View;
 use anyhow::Result;
-use backup::Contents;
-use protocol::{swarm::SavedVolume, wire::mount::Type};
+use protocol::{
+    swarm::{SavedGroup, SavedVolume},
+    wire::mount::Type,
+};
 
 use crate::state_directory::{StateDirectory, WORKER};
 
 pub(super) struct MissingPaths {
-    /// Those that `swarmctl volume restore` brings.
+    /// Those that a restore of the data brings.
     awaited: BTreeSet<String>,
     /// The saved paths that exist here, and that may have other files, as in a fresh clone.
     pub(super) occupied: BTreeSet<String>,
@@ -19,10 +21,9 @@ pub(super) struct MissingPaths {
 }
 
 impl MissingPaths {
-    pub(super) fn find(view: &View, node_id: &str, contents: &Contents) -> Self {
-        let groups = contents.catalog.iter().flat_map(|catalog| &catalog.groups);
+    pub(super) fn find(view: &View, node_id: &str, groups: &[SavedGroup]) -> Self {
         let volumes =
-            groups.filter(|group| group.node_id == node_id).flat_map(|group| &group.volumes);
+            groups.iter().filter(|group| group.node_id == node_id).flat_map(|group| &group.volumes);
         let saved = Vec::from_iter(volumes.filter_map(SavedVolume::project_path));
 
         let mut unsaved = BTreeSet::new();

@@ -1,24 +1,24 @@
 //! `swarmd restore`, `swarmd repair` and `swarmd inspect`, which work on files while no daemon runs.
 
+mod images;
+mod input;
 mod inspect;
 mod missing_paths;
+mod newest_backup;
+mod old_cluster;
+mod overview;
 mod repair;
 mod restore;
 mod stopped_manager;
 
-use std::{fs::File, path::Path};
+use std::path::Path;
 
 use actors_manager::tree::{self, LogTree};
 use actors_runtime::supervision::{ActorRegistry, Address, Tree};
-use actors_state::{
-    log::{Options, Writer},
-    store::{View, ViewBuilder},
-};
+use actors_state::log::{Options, Writer};
 use anyhow::{Context, Result};
-use backup::{Contents, Passphrase};
 use node_os::thread::ActorThread;
 use node_transport::identity::DataKey;
-use protocol::wire::StoreSnapshot;
 use tokio::sync::watch;
 
 pub use self::{
@@ -27,30 +27,6 @@ pub use self::{
     restore::{RestoreOptions, restore},
 };
 use crate::{cipher::RotatingCipher, disk::FileDisk};
-
-/// Reads and verifies a whole backup. `edit` sees its objects first, and `index` gives that of the view.
-fn read_backup(
-    file: &Path,
-    passphrase_file: &Path,
-    edit: impl Fn(&mut StoreSnapshot),
-    index: impl FnOnce(u64) -> u64,
-) -> Result<(Contents, View)> {
-    let passphrase = Passphrase::read(passphrase_file)?;
-    let read = || {
-        let (mut view, mut outcome) = (ViewBuilder::default(), Ok(()));
-        let add = |mut objects: StoreSnapshot| {
-            edit(&mut objects);
-            if outcome.is_ok() {
-                outcome = view.add_fields(&objects);
-            }
-        };
-        let contents = backup::read_parts(File::open(file)?, &passphrase, add, drop)?;
-        outcome?;
-        let view = view.finish(index(contents.header.index));
-        anyhow::Ok((contents, view))
-    };
-    read().with_context(|| format!("cannot read backup {}", file.display()))
-}
 
 /// Runs `work` with the log in a folder.
 async fn with_log<T>(

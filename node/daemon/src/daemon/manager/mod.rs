@@ -1,5 +1,6 @@
 //! The parts of a manager: log, raft, store, control loops, and connections to the other managers.
 
+mod backup_storage;
 mod joining;
 mod services;
 mod threads;

@@ -6,7 +6,6 @@ use std::sync::{Arc, OnceLock};
 use actors_runtime::supervision::Address;
 use actors_security::{access::logic::ApiListener, ca::logic::Subject};
 use actors_state::{raft::RaftNode, store::Store};
-use anyhow::Context;
 use node_api::service::{
     self, Access, ApiLayer, BackupService, CaService, Control, Diagnostics, Membership, Proxy,
     Services, Watch,
@@ -27,8 +26,11 @@ use protocol::{
 };
 use tonic::service::Routes;
 
-use super::{ManagerRuntime, NodeContext};
-use crate::state_directory::{CERTIFICATES, IMAGES};
+use super::{
+    ManagerRuntime, NodeContext,
+    backup_storage::{backup_storage, identity_reader},
+};
+use crate::state_directory::IMAGES;
 
 pub(super) fn committed_view(store: &Store) -> CommittedView {
     let store = store.clone();
@@ -65,22 +67,13 @@ pub(super) struct ListenerRoutes {
     pub(super) port: Routes,
 }
 
-/// Creates the service for backups. The node's certificate and key are read again for each backup,
-/// because a renewal replaces them.
 fn backup_service(
     node: &NodeContext,
     services: &Services,
     end: service::ShutdownSignal,
 ) -> BackupService {
-    let key_access = node.links.key_access.clone();
-    let folder = node.state.path().join(CERTIFICATES);
     let clock = node.context.environment.clock.clone();
-    let read_identity = {
-        let clock = clock.clone();
-        move || key_access.identity(&folder, &clock.now())?.context("this manager has no node key")
-    };
-
-    BackupService::new(services.leadership.clone(), Arc::new(read_identity), clock, end)
+    BackupService::new(services.leadership.clone(), identity_reader(node), clock, end)
 }
 
 impl ManagerRuntime {
@@ -193,7 +186,7 @@ impl ManagerRuntime {
             exec: service::ExecService::new(handle.exec_broker().clone(), end.clone()),
             dispatcher: service::Dispatcher::new(handle, node_id, self.directory.clone(), end),
             leadership,
-            backup_storage: None,
+            backup_storage: Some(backup_storage(node)),
         }
     }
 }

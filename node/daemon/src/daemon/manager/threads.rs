@@ -22,6 +22,7 @@ use node_transport::{
 use protocol::{id::NodeId, public_address::is_public};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::backup_storage::backup_storage;
 use crate::{
     cipher::RotatingCipher,
     daemon::{DaemonContext, NodeContext, agent::address_sources, damaged_log, on_lost},
@@ -77,7 +78,7 @@ pub(super) async fn start_core(
         raft: bound.clone(),
         csi: node_csi::controllers(&node.configuration.csi_plugin),
         authorities: Some(Arc::new(node_acme::AcmeClient)),
-        backup_storage: None,
+        backup_storage: Some(backup_storage(node)),
     };
 
     let (give_store, store) = oneshot::channel::<Store>();
