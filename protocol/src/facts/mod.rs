@@ -33,6 +33,7 @@ impl ComposeService {
     pub fn copy_settings_from(&mut self, other: &Self) {
         self.is_unless_stopped = other.is_unless_stopped;
         self.stops_for_backup = other.stops_for_backup;
+        self.dump_command.clone_from(&other.dump_command);
         self.hook_volumes.clone_from(&other.hook_volumes);
         self.has_default_restart = other.has_default_restart;
         self.inherited_volumes.clone_from(&other.inherited_volumes);
