@@ -1,6 +1,8 @@
 //! The names, the passwords and the deadlines of the backups that a cluster makes by itself. Times are milliseconds since
 //! 1970.
 
+use std::time::Duration;
+
 use jiff::{
     Timestamp, ToSpan,
     civil::Time,
@@ -18,6 +20,9 @@ pub const CLUSTER_REPOSITORY: &str = "cluster";
 
 /// The file with the state and the volumes in a snapshot of release 0.6.
 pub const OLD_BACKUP_FILE: &str = "cluster.backup";
+
+/// The longest pause at any time of the day. Data that needs a longer one is saved at night.
+pub const BRIEF_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 pub const MINUTE: i64 = 60_000;
 pub const HOUR: i64 = 60 * MINUTE;
