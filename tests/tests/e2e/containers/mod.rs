@@ -11,6 +11,7 @@ mod kept_volumes;
 mod logs;
 mod machine_check;
 mod manual_changes;
+mod mirrors;
 mod networks;
 mod paused_backups;
 mod payloads;
