@@ -73,9 +73,11 @@ commands! {
     // Nodes.
     activate_node(node) = "swarmctl node activate {node}";
     demote_node(node) = "swarmctl node demote {node}";
+    drain_node(node) = "swarmctl node drain {node} --move-volumes";
     inspect_node(node) = "swarmctl node inspect {node}";
     remove_node(node) = "swarmctl node rm {node}";
     remove_node_by_force(node) = "swarmctl node rm --force {node}";
+    replace_node(node) = "swarmctl node replace {node}";
 
     // Services and tasks.
     explain_service(service) = "swarmctl service explain {service}";
@@ -119,6 +121,9 @@ commands! {
     create_network(name) = "swarmctl network create --name {name}";
     renew_certificate(host) = "swarmctl http renew {host}";
     list_objects(kind) = "swarmctl {kind} ls";
+    take_over_backups_in(context) = "swarmctl --context {context} backup take-over";
+    print_unlock_key_in(context) = "swarmctl --context {context} cluster unlock-key";
+    list_operators_in(context) = "swarmctl --context {context} cluster operator ls";
     use_context(name) = "swarmctl context use {name}";
 
     // State directories, on their machine.

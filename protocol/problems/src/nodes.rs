@@ -88,10 +88,16 @@ fn silent_node(node: &NodeSummary, standing: Standing) -> Problem {
             reason += "; it is listed as a manager, but has no vote";
             remedy = format!(
                 "after a restore, a repair or a forced recovery, keep the server off and run \
-                 {removal}; otherwise {remedy}"
+                 {}, which restores its data, or {removal}; otherwise {remedy}",
+                remedy::replace_node(&node.id)
             );
         }
         Standing::Other => {}
+    }
+
+    if is_down && standing != Standing::LeftOutManager {
+        let replacement = remedy::replace_node(node_argument(&subject));
+        remedy += &format!("; if it is lost for good, run {replacement}");
     }
 
     let is_missing_voter = standing == Standing::MissingVoter;

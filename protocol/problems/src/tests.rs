@@ -83,6 +83,14 @@ fn manager_that_a_recovery_has_left_out_is_removed_instead_of_started() {
 }
 
 #[test]
+fn only_a_node_that_is_down_is_advised_to_be_replaced() {
+    let remedy = |state| only_problem(&cluster_without_c(state)).remedy;
+
+    assert!(remedy(State::Down).contains("`swarmctl node replace c`"));
+    assert!(!remedy(State::Unknown).contains("replace"));
+}
+
+#[test]
 fn dying_manager_stays_the_same_problem() {
     for state in [State::Ready, State::Unknown, State::Down] {
         let problem = only_problem(&cluster_without_c(state));

@@ -10,6 +10,7 @@ mod found_copies;
 mod found_data;
 mod generators;
 mod group_members;
+mod handover;
 mod holders;
 mod import;
 mod logic;

@@ -9,7 +9,8 @@ use actors_state::store::View;
 use protocol::{
     objects::Node,
     remedy::{self, RemedyCommand},
-    swarm::{CopyFault, CopyRecord, FolderOriginal, copy_expectation::Phase},
+    state::BACKUP_SETTINGS_KEY,
+    swarm::{BackupSettings, CopyFault, CopyRecord, FolderOriginal, copy_expectation::Phase},
     wire::{node_spec::Availability, node_status::State},
 };
 
@@ -255,14 +256,20 @@ pub fn for_lost_node(view: &View, home: &VolumeHome, spare: Option<&str>) -> Str
         Some(_) => remedies.push("start that node".to_owned()),
     }
 
+    let is_listed = view.node(&home.node_id.as_str().into()).is_some();
+    if is_listed && view.state_version::<BackupSettings>(BACKUP_SETTINGS_KEY).is_some() {
+        let replace = remedy::replace_node(node_argument(view, &home.node_id));
+        remedies
+            .push(format!("if its server is lost, go back to the last snapshot with {replace}"));
+    }
+
     // No other node suits a pinned service, but a restore moves its pin.
     let is_pinned = is_pinned(view, home);
     if spare.is_some() || is_pinned {
-        let is_removed = view.node(&home.node_id.as_str().into()).is_none();
-        let restore = if is_removed {
-            remedy::restore_volume(&home.volume)
-        } else {
+        let restore = if is_listed {
             replacing_restore(view, home)
+        } else {
+            remedy::restore_volume(&home.volume)
         };
         remedies.push(format!("restore a backup with {restore}"));
     }

@@ -42,6 +42,7 @@ mod projects;
 mod proxy;
 mod raft;
 mod raft_reader;
+mod server_probe;
 mod stack_turns;
 mod stacks;
 mod status;

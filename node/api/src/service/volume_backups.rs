@@ -2,14 +2,16 @@
 
 use futures_util::StreamExt;
 use protocol::swarm::{
-    GroupPlacement, ListGroupsRequest, RestoreGroupRequest, RestoreGroupResponse, SaveGroupRequest,
-    VolumeCatalog, VolumePart, volume_backups_server::VolumeBackups,
+    GroupPlacement, Handover, HandoverPlan, HandoverRequest, ListGroupsRequest,
+    RestoreGroupRequest, RestoreGroupResponse, SaveGroupRequest, VolumeCatalog, VolumePart,
+    volume_backups_server::VolumeBackups,
 };
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     control::checked,
     local_volumes::LocalVolumeService,
+    server_probe,
     status::stopping,
     streams::{ResponseStream, messages},
 };
@@ -38,6 +40,28 @@ impl VolumeBackups for LocalVolumeService {
         request: Request<RestoreGroupRequest>,
     ) -> Result<Response<GroupPlacement>, Status> {
         checked(self.calls().await?.place_group(request.into_inner()).await).map(Response::new)
+    }
+
+    async fn plan_handover(
+        &self,
+        request: Request<HandoverRequest>,
+    ) -> Result<Response<HandoverPlan>, Status> {
+        let calls = self.calls().await?;
+        let mut plan = checked(calls.plan_handover(request.get_ref()))?;
+
+        if let Some(address) = calls.own_address_of(&request.get_ref().node_id)
+            && server_probe::answers(address).await
+        {
+            plan.answering_address = address.to_string();
+        }
+        Ok(Response::new(plan))
+    }
+
+    async fn hand_over(
+        &self,
+        request: Request<HandoverRequest>,
+    ) -> Result<Response<Handover>, Status> {
+        checked(self.calls().await?.hand_over(request.into_inner()).await).map(Response::new)
     }
 
     /// Restores the group that the first message describes. A shutdown of this manager cancels the restore.

@@ -8,6 +8,7 @@ pub(super) mod dropped;
 pub(super) mod folder_users;
 pub(super) mod generations;
 pub(super) mod group;
+pub(super) mod handover;
 pub(super) mod image_warnings;
 pub(super) mod keys;
 pub(super) mod last_uses;

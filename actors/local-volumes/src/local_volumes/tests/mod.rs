@@ -11,6 +11,7 @@ mod drain;
 mod dropped;
 mod group;
 mod group_members;
+mod handover;
 mod image_volumes;
 mod last_uses;
 mod listing;

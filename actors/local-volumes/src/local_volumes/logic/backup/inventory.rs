@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use actors_placement::bindings::project_paths;
 use actors_state::store::View;
 use protocol::{
     objects::Service,
@@ -21,7 +22,13 @@ pub struct DataInventory {
 
 impl DataInventory {
     pub fn of(view: &View) -> Self {
-        let written = paths::savable(view);
+        // The paths of a removed node can no longer be saved, but have yet to be restored.
+        let is_removed = |node: &str| view.node(&node.into()).is_none();
+        let mut written = project_paths::all(view);
+        written.retain(|path| {
+            path.is_written
+                && (paths::are_savable(view, &path.node_id) || is_removed(&path.node_id))
+        });
 
         let mut groups = catalog::all_groups(view, &written);
         for group in &mut groups {
