@@ -51,7 +51,9 @@ pub fn plan(
     let mut plan = planner.plan;
     for step in &mut plan.steps {
         let home = step.group.as_ref().map_or("", |group| &group.node_id);
-        step.node_id = request.successors.get(home).cloned().unwrap_or_default();
+        if let Some(successor) = request.successors.get(home) {
+            step.node_id.clone_from(successor);
+        }
     }
     let sources = plan.steps.iter().flat_map(|step| &step.sources);
     plan.at = sources.map(|source| source.taken_at).max().unwrap_or(at);

@@ -49,6 +49,7 @@ impl Planner<'_> {
         }
 
         self.refuse_data_of_absent_nodes();
+        self.keep_data_on_its_nodes();
         self.note_mixed_data();
         Ok(())
     }
@@ -187,6 +188,23 @@ impl Planner<'_> {
             false
         });
         self.plan.refusals.extend(refusals);
+    }
+
+    /// Names the present node of the data in each step. A step would otherwise take the data elsewhere whenever that node is
+    /// not ready, as after each change of the leader, although its tasks may still write there.
+    fn keep_data_on_its_nodes(&mut self) {
+        let in_cluster =
+            |home: &&SavedGroup| self.view.node(&home.node_id.as_str().into()).is_some();
+        let homes = Vec::from_iter(self.present.groups().filter(in_cluster));
+        let home_of = |key: &String| {
+            homes.iter().find(|home| home.volumes.iter().any(|one| data_key(one) == *key))
+        };
+
+        for step in &mut self.plan.steps {
+            if let Some(home) = keys_of(step).iter().find_map(home_of) {
+                step.node_id.clone_from(&home.node_id);
+            }
+        }
     }
 
     fn note_mixed_data(&mut self) {
