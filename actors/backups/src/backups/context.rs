@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -46,6 +46,8 @@ pub struct BackupContext {
     environment: Environment,
     /// Counts the generators of random numbers, so that no two are equal.
     generators: Arc<AtomicU64>,
+    /// The IDs of the snapshots that had expired when this leader last saved the state of the cluster.
+    deletable_ids: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl BackupContext {
@@ -56,7 +58,20 @@ impl BackupContext {
         storage: SharedBackupStorage,
         environment: Environment,
     ) -> Self {
-        Self { store, broker, storage, environment, generators: Arc::default() }
+        Self {
+            store,
+            broker,
+            storage,
+            environment,
+            generators: Arc::default(),
+            deletable_ids: Arc::default(),
+        }
+    }
+
+    /// Returns the expired snapshots that the record at the destination no longer lists. A cluster that is rebuilt from that
+    /// record needs the others.
+    pub(super) fn deletable_ids(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.deletable_ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn now(&self) -> i64 {

@@ -1,6 +1,6 @@
 //! One run of a set: saves the items that are due, lets old snapshots expire, and cleans the repository.
 
-use std::{sync::Arc, time::Duration};
+use std::{slice, sync::Arc, time::Duration};
 
 use actors_local_volumes::local_volumes::{
     SnapshotOutcome, SnapshotProgress, SnapshotRequest, StoredSnapshot, WriterHandling,
@@ -9,7 +9,7 @@ use actors_state::store::Transaction;
 use protocol::id::NodeId;
 use protocol::swarm::{
     BackupItem, BackupPolicy, BackupSet, BackupSettings, BackupSnapshot, SavedGroup, SavedVolume,
-    SnapshotItem, backup_item::Kind, backup_policy::Writers,
+    SnapshotItem, SnapshotReport, backup_item::Kind, backup_policy::Writers,
 };
 
 use super::{
@@ -246,9 +246,11 @@ impl Run {
 
     async fn save_state(&self, attempt: &mut Attempt) -> Result<(), Error> {
         let view = self.context.store.view();
+        let expired_ids = view.all_states::<BackupSet>().flat_map(|set| set.expired_ids).collect();
         let saved =
             self.context.storage.save_state(&self.repository, view).await.map_err(refused)?;
 
+        *self.context.deletable_ids() = expired_ids;
         attempt.snapshot = Some(snapshot_of_file(saved, Kind::State, STATE_KEY, attempt));
         Ok(())
     }
@@ -295,13 +297,36 @@ impl Run {
         }
 
         let Some(stored) = snapshot else { return Ok(()) };
-        if !stored.report.defect.is_empty() {
-            attempt.worthless_id = Some(stored.report.id);
-            return Err(refused(stored.report.defect));
-        }
+        self.check_report(&stored.report, group, attempt).await?;
+
         attempt.paused_milliseconds = stored.pause.as_millis().try_into().unwrap_or(u64::MAX);
         attempt.snapshot = Some(self.snapshot_of_data(stored, group, plan, attempt));
         Ok(())
+    }
+
+    /// Fails unless a node has reported a new and complete snapshot that the repository has. With a false report, a node could
+    /// otherwise have the leader delete the real snapshots, as defective or as outdated ones.
+    async fn check_report(
+        &self,
+        report: &SnapshotReport,
+        group: &SavedGroup,
+        attempt: &mut Attempt,
+    ) -> Result<(), Error> {
+        if records::is_known(&self.context.store.view(), &self.due.repository, &report.id) {
+            let node = &group.node_name;
+            return Err(refused(format!("node {node} has reported an earlier snapshot as new")));
+        }
+
+        let outcome = if report.defect.is_empty() {
+            let ids = slice::from_ref(&report.id);
+            self.context.storage.check_snapshots(&self.repository, ids).await.map_err(refused)
+        } else {
+            Err(refused(&report.defect))
+        };
+        if outcome.is_err() {
+            attempt.worthless_id = Some(report.id.clone());
+        }
+        outcome
     }
 
     fn snapshot_of_data(
@@ -361,7 +386,9 @@ impl Run {
 
     /// Deletes the expired snapshots. The marker is read again, because the uploads may have taken hours.
     async fn clean(&self) -> Result<(), Error> {
-        let ids = self.stored_set().expired_ids;
+        let mut ids = self.stored_set().expired_ids;
+        ids.retain(|id| self.context.deletable_ids().contains(id));
+
         let cleaning = async {
             self.context.check_write_access(&self.settings).await?;
             self.context.storage.clean_up(&self.repository, &ids).await.map_err(refused)

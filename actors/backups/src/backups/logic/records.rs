@@ -17,7 +17,7 @@ pub struct Attempt {
     pub began_at: i64,
     /// It has all items apart from the omitted ones.
     pub snapshot: Option<BackupSnapshot>,
-    /// The ID of a snapshot that was stored, but lacks files.
+    /// The ID of a snapshot that lacks files, or that the leader could not find.
     pub worthless_id: Option<String>,
     pub failure: Option<String>,
     /// Why a brief pause is not enough for the items.
@@ -43,6 +43,14 @@ pub fn snapshots_of(view: &View, repository: &str) -> Vec<BackupSnapshot> {
 
 pub fn has_snapshots(view: &View, repository: &str) -> bool {
     view.states::<BackupSnapshot>(&snapshot_key(repository, "")).next().is_some()
+}
+
+/// Whether a snapshot is listed, or waits for its deletion.
+pub fn is_known(view: &View, repository: &str, id: &str) -> bool {
+    let set = view.state::<BackupSet>(repository).unwrap_or_default();
+    let is_listed = view.state_version::<BackupSnapshot>(&snapshot_key(repository, id)).is_some();
+
+    is_listed || set.expired_ids.iter().any(|expired| expired == id)
 }
 
 /// Returns the repositories whose sets say that a step is in progress.

@@ -267,8 +267,9 @@ impl GroupSnapshot<'_> {
 
     /// Checks the report of a node, whose ID and paths later become arguments of restic.
     fn accept(&self, mut report: SnapshotReport, pause: Duration) -> Result<StoredSnapshot, Error> {
+        // restic also accepts capital letters, with which one snapshot would have several IDs in the record.
         let is_id = report.id.len() == SNAPSHOT_ID_LENGTH
-            && report.id.bytes().all(|digit| digit.is_ascii_hexdigit());
+            && report.id.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
         let covers_all = [report.paths.len(), report.bytes.len()] == [self.copies.len(); 2];
         let has_usable_paths = report.paths.iter().all(|path| path.len() <= NODE_TEXT_BYTES_MAX);
         let lacks_volumes = !covers_all && report.defect.is_empty();
