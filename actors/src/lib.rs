@@ -4,7 +4,8 @@
 pub use actors_agent::agent;
 pub use actors_loops::{orchestrator, roles, volumes};
 pub use actors_manager::{
-    control, http, images, leadership, local_volumes, monitor, project_commands, stacks, tree,
+    backups, control, http, images, leadership, local_volumes, monitor, project_commands, stacks,
+    tree,
 };
 pub use actors_placement::{allocator, bindings, project_specs, scheduler};
 pub use actors_runtime::{csi, environment, injected_bug, injected_bugs, supervised, supervision};

@@ -47,10 +47,27 @@ struct Leading {
     node: NodeId,
 }
 
+impl Leading {
+    fn is_removed(&self) -> bool {
+        let Some((store, _)) = self.cluster.leader() else { return false };
+
+        let view = store.view();
+        view.default_cluster().is_some_and(|cluster| {
+            cluster.rest.blacklisted_certificates.contains_key(self.node.as_str())
+        })
+    }
+}
+
 impl ManagerSelector for Leading {
     /// Connects directly to the dispatcher of the current leader, since no network lies in between. Fails while no
-    /// member leads.
+    /// member leads, and tells a removed node of its removal, as the transport does.
     fn select(&self) -> ManagerFuture<Arc<dyn Manager>> {
+        if self.is_removed() {
+            return Box::pin(async {
+                Err(ManagerError::Removed("the node was removed".to_owned()))
+            });
+        }
+
         match self.cluster.leading().and_then(|leader| leader.borrow().dispatcher()) {
             Some(dispatcher) => LocalSelector::new(self.node.clone(), dispatcher).select(),
             None => Box::pin(async { Err(ManagerError::Failed("no member leads".to_owned())) }),

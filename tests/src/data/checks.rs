@@ -47,7 +47,7 @@ impl DataWorld {
 
     /// Lets all processes write one row, and checks the invariants. New tasks are remembered first,
     /// because a process keeps writing after its task has left the store.
-    pub(super) fn tick(&mut self) {
+    pub fn tick(&mut self) {
         let view = self.view();
         for task in view.tasks() {
             self.processes.entry(task.id.clone()).or_insert_with(|| Process::of(&view, task));

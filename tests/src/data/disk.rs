@@ -2,8 +2,9 @@
 //! faults can interrupt them.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     collections::BTreeMap,
+    fmt::Debug,
     future::ready,
     rc::Rc,
     time::Duration,
@@ -37,6 +38,17 @@ const PARTS_MAX: usize = 3;
 const VOLUME_BYTES: u64 = 1;
 const FREE_BYTES: u64 = u64::MAX;
 
+/// Answers the requests for which a real node runs restic.
+pub trait SnapshotProgram: Debug {
+    fn transfer(
+        &self,
+        disk: VolumeDisk,
+        request: VolumeTransfer,
+        parts: mpsc::Receiver<ArchivePart>,
+        output: TransferOutput,
+    ) -> StorageFuture<()>;
+}
+
 /// The local volumes of one node. Clones share the volumes. A real node refuses to hand over a
 /// volume that is in use. This disk does not, so that a mistake of the leader shows as lost data.
 #[derive(Clone, Debug, Default)]
@@ -51,6 +63,8 @@ pub struct VolumeDisk {
     pub is_hung: Rc<Cell<bool>>,
     /// Whether a container outside the cluster uses the volumes.
     pub has_outside_user: Rc<Cell<bool>>,
+    /// Only the nodes of simulations about backups have one.
+    pub snapshot_program: Rc<OnceCell<Box<dyn SnapshotProgram>>>,
     /// The IDs of the tasks whose processes have each volume open.
     pub(super) users: Rc<RefCell<BTreeMap<String, Vec<String>>>>,
 }
@@ -62,6 +76,11 @@ impl VolumeDisk {
         while self.is_hung.get() {
             sleep(DISK_TIME).await;
         }
+    }
+
+    /// Whether a process had a volume open when the processes last wrote.
+    pub fn is_open(&self, name: &str) -> bool {
+        self.users.borrow().contains_key(name)
     }
 
     /// Deletes a volume, and with it its identity.
@@ -205,6 +224,11 @@ impl NodeStorage for VolumeDisk {
         parts: mpsc::Receiver<ArchivePart>,
         output: TransferOutput,
     ) -> StorageFuture<()> {
+        if request.snapshot.is_some() || request.source.is_some() {
+            let program = self.snapshot_program.get().expect("the cluster makes no backups");
+            return program.transfer(self.clone(), request, parts, output);
+        }
+
         let action = request.action();
         let name = request.volume.unwrap_or_default().name;
 

@@ -100,17 +100,17 @@ impl DataWorld {
     }
 
     /// Returns the number of the manager that leads.
-    pub(crate) fn leader(&self) -> Option<u64> {
+    pub fn leader(&self) -> Option<u64> {
         self.cluster.leading().map(|leader| leader.borrow().id)
     }
 
     /// Crashes a manager, which may lose the writes that it has not synced.
-    pub(crate) fn cut_power(&self, manager: u64) {
+    pub fn cut_power(&self, manager: u64) {
         self.cluster.member(manager).borrow_mut().crash(Crash::Power);
     }
 
     /// Cuts a manager off from the other managers, and ends every other partition.
-    pub(crate) fn cut_off(&self, manager: u64) {
+    pub fn cut_off(&self, manager: u64) {
         let cut = ways(&[manager].into(), &self.cluster.numbers(), CutDirection::Both);
         self.cluster.network.set_cut(cut);
     }

@@ -23,6 +23,7 @@ use actors::{
         simulated::{MemoryDatabase, SimulatedExecutor},
         traits::{NetworkChannels, NodeFacilities, ProxyChannels},
     },
+    backups::traits::SharedBackupStorage,
     control::{
         Error,
         logic::service::{self, UpdateKind},
@@ -54,13 +55,16 @@ use crate::{
     worker::Worker,
 };
 
-pub use self::{disk::VolumeDisk, faults::run};
+pub use self::{
+    disk::{SnapshotProgram, VolumeDisk},
+    faults::run,
+};
 
 /// The IDs and hostnames of the workers.
 pub const NODES: [&str; 3] = ["w1", "w2", "w3"];
 
 /// How often tasks write, and how long an operation of an executor takes.
-const TICK: Duration = Duration::from_millis(100);
+pub const TICK: Duration = Duration::from_millis(100);
 
 /// How long a task takes to stop. Its replacement starts faster, so an agent that does not wait
 /// violates DATA-4.
@@ -102,7 +106,44 @@ pub struct DataWorld {
 impl DataWorld {
     /// Starts managers and workers.
     pub async fn new(seed: u64) -> Self {
+        Self::with_backups(seed, None).await
+    }
+
+    /// The same with managers that may have a way to a destination of backups.
+    pub async fn with_backups(seed: u64, storage: Option<SharedBackupStorage>) -> Self {
         let cluster = Cluster::new(seed, FOUNDERS, Trace::new(Filter::default()));
+        let mut world = Self::without_workers(cluster, seed, storage).await;
+
+        for id in NODES {
+            world.add_worker(id).await;
+        }
+        world.watch(5).await;
+        world
+    }
+
+    /// Starts one manager with the objects of a backup, whose clock is `seconds` ahead of that of a new cluster.
+    pub async fn restored(
+        seed: u64,
+        storage: SharedBackupStorage,
+        objects: View,
+        seconds: i64,
+    ) -> Self {
+        let cluster = Cluster::new(seed, 1, Trace::new(Filter::default()));
+        cluster.set_clocks(&cluster.numbers(), seconds);
+
+        let restoring = cluster.member(1).borrow().restore_log(objects);
+        restoring.await;
+        Self::without_workers(cluster, seed, Some(storage)).await
+    }
+
+    async fn without_workers(
+        cluster: Cluster,
+        seed: u64,
+        storage: Option<SharedBackupStorage>,
+    ) -> Self {
+        for machine in cluster.machines() {
+            machine.borrow_mut().backup_storage.clone_from(&storage);
+        }
         cluster.lead_with_loops(SimulatedExecutor::default());
         cluster.start_all().await;
 
@@ -120,18 +161,13 @@ impl DataWorld {
         };
         // The managers need a leader before they can admit workers.
         world.watch(10).await;
-
-        for id in NODES {
-            world.add_worker(id).await;
-        }
-        world.watch(5).await;
         world
     }
 
     /// Admits a worker with an empty disk, and starts its daemon. Its tasks stop more slowly than
     /// they start, so an agent that does not wait for the old task of a slot is caught running
     /// both.
-    async fn add_worker(&mut self, id: &'static str) {
+    pub async fn add_worker(&mut self, id: &'static str) {
         let admitted = self.write(move |tx| Ok(tx.create(worker_node(id.into()))?)).await;
         admitted.expect("no fault has begun");
 
@@ -182,6 +218,11 @@ impl DataWorld {
         {
             agent.end();
         }
+    }
+
+    /// The IDs of all workers, also of those that the cluster has removed.
+    pub fn workers(&self) -> Vec<&'static str> {
+        self.nodes.keys().copied().collect()
     }
 
     /// The volumes of a worker.
@@ -242,9 +283,20 @@ impl DataWorld {
     /// `a`. Unlike a deployment, this writes them all in one transaction, without a revision or a
     /// rollout.
     pub async fn apply(&mut self, compose: &str) -> Result<(), String> {
-        let services = stacks::parse("a", compose).map_err(|error| error.to_string())?.services;
+        self.apply_as("a", compose, |_| {}).await
+    }
+
+    /// The same for any stack. `edit` can change each spec first.
+    pub async fn apply_as(
+        &mut self,
+        stack: &str,
+        compose: &str,
+        edit: fn(&mut wire::ServiceSpec),
+    ) -> Result<(), String> {
+        let services = stacks::parse(stack, compose).map_err(|error| error.to_string())?.services;
         let now = self.now();
-        let specs = Vec::from_iter(services.into_iter().map(|service| service.spec));
+        let mut specs = Vec::from_iter(services.into_iter().map(|service| service.spec));
+        specs.iter_mut().for_each(edit);
         let new_ids = Vec::from_iter(specs.iter().map(|_| ServiceId::random(&mut self.random)));
 
         self.write(move |tx| {
@@ -293,7 +345,7 @@ impl DataWorld {
 impl Drop for DataWorld {
     /// Ends the agents of all workers, so that their actors do not outlive the scenario.
     fn drop(&mut self) {
-        for id in NODES {
+        for id in self.workers() {
             self.kill(id);
         }
     }

@@ -6,6 +6,7 @@ pub(crate) mod listener;
 use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
 use actors::{
+    backups::traits::SharedBackupStorage,
     ca::logic::Subject,
     dispatcher::DispatcherHandle,
     environment::{Entropy, Environment},
@@ -14,9 +15,9 @@ use actors::{
         LogIdentity as LogMember, Options,
         simulated::{Crash, DiskBehavior, SimulatedDisk, TestCipher, UnsyncedLoss},
     },
-    raft::{Config, Error, GroupMember, RaftDependencies, RaftGroup, RaftNode},
+    raft::{Config, Error, GroupMember, RaftDependencies, RaftGroup, RaftNode, write_log},
     roles,
-    store::{MemoryStore, Store},
+    store::{MemoryStore, Store, View},
     supervision::{
         ActorRegistry, ActorState, Address, RestartBudget, Tree, testing::cancel_panics,
     },
@@ -70,6 +71,8 @@ pub struct SimulatedMachine {
     pub has_loops: bool,
     /// What its CSI plugin controls.
     pub(crate) storage: Storage,
+    /// Its way to the destination of backups, if it has one.
+    pub(crate) backup_storage: Option<SharedBackupStorage>,
     config: Config,
     /// The clock keeps running when the process ends.
     clock: WallClock,
@@ -145,6 +148,7 @@ impl SimulatedMachine {
             role: if founds { MachineRole::Member } else { MachineRole::Outside },
             has_loops: false,
             storage: Storage::default(),
+            backup_storage: None,
             config,
             clock: WallClock::new(),
             disk: SimulatedDisk::new(seed.wrapping_add(id)),
@@ -174,6 +178,23 @@ impl SimulatedMachine {
         self.config.member.node_id = self.node_id();
         self.config.initial_members.clear();
         self.role = MachineRole::Member;
+    }
+
+    /// Writes the log of a sole manager with these objects to its empty disk, as `swarmd restore` does.
+    pub(crate) fn restore_log(&self, view: View) -> impl Future<Output = ()> + use<> {
+        let disk = self.disk.clone();
+        let member = self.config.member.clone();
+        let address = address(self.id);
+
+        async move {
+            let tree = Tree::root("restore", BUDGET, ActorRegistry::default(), drop);
+            let LogTree { writer } =
+                LogTree::start(&tree, disk.mount(), TestCipher { key: 7 }, Options::default());
+            write_log(&writer, member, address, &view).await.expect("the disk is sound");
+
+            tree.abort();
+            disk.crash(Crash::Power);
+        }
     }
 
     /// Ends the membership of the machine. Its process continues as that of a worker.
@@ -261,7 +282,7 @@ impl SimulatedMachine {
             let loops = self.has_loops.then(|| {
                 let parts = LeaderDependencies {
                     authorities: None,
-                    backup_storage: None,
+                    backup_storage: self.backup_storage.clone(),
                     node_id: self.node_id().into(),
                     environment: environment.clone(),
                     dispatcher_handle: dispatcher.clone(),
