@@ -1,14 +1,17 @@
 //! Carries out the leader's order to store volumes as a snapshot of restic.
 
-use std::{path::PathBuf, slice, time::Duration};
+use std::{future::pending, path::PathBuf, slice, time::Duration};
 
 use actors_agent::agent::traits::{StorageError, TransferOutput, TransferResponse};
 use node_restic::{Relay, VanishedFiles};
-use protocol::swarm::{
-    ArchivePart, LocalVolume, PauseReport, SnapshotOrder, SnapshotReport,
-    snapshot_order::Writers as OrderedWriters,
+use protocol::{
+    backups::BRIEF_PAUSE_MAX,
+    swarm::{
+        ArchivePart, LocalVolume, PauseReport, SnapshotOrder, SnapshotReport,
+        snapshot_order::Writers as OrderedWriters,
+    },
 };
-use tokio::sync::mpsc;
+use tokio::{select, sync::mpsc};
 
 use super::{
     NodeVolumes, archive,
@@ -46,6 +49,14 @@ impl Sources {
         self.captures.iter().map(|capture| capture.pause).sum()
     }
 
+    /// All mirrors are on one disk, so any capture can tell.
+    async fn await_full_disk(&self) -> StorageError {
+        match self.captures.first() {
+            Some(capture) => capture.await_full_disk().await,
+            None => pending().await,
+        }
+    }
+
     fn has_volume_in_place(&self) -> bool {
         self.folders.iter().any(|folder| folder.bytes.is_none())
     }
@@ -79,7 +90,10 @@ impl NodeVolumes {
         let report = PauseReport { paused_milliseconds, ..Default::default() };
         output.send(TransferResponse::Pause(report)).await?;
 
-        let mut report = upload(order, &sources, &relay, &mut parts, output).await?;
+        let mut report = select! {
+            report = Box::pin(upload(order, &sources, &relay, &mut parts, output)) => report?,
+            error = sources.await_full_disk() => return Err(error),
+        };
 
         // A container outside the cluster may have started meanwhile. The leader needs the ID to delete the snapshot.
         if order.writers() == OrderedWriters::Stopped
@@ -106,7 +120,11 @@ impl NodeVolumes {
             }
         };
 
-        match self.capture(volumes, writers, Afterwards::Keep, progress).await {
+        // At night, the leader would answer a lack of room with a stop for the whole upload.
+        let is_nightly = longest > BRIEF_PAUSE_MAX;
+        let afterwards = if is_nightly { Afterwards::KeepIfRoom } else { Afterwards::Keep };
+
+        match self.capture(volumes, writers, afterwards, progress).await {
             Ok(capture) => {
                 let mut sources = Sources::default();
                 sources.add_capture(capture);

@@ -68,7 +68,7 @@ fn second_snapshot_has_the_changes_and_the_mirror_ends_with_its_volume() {
     machine.run("restore --yes");
 
     assert_eq!(machine.shell("web", "cd /data; echo *; cat *"), "changed kept\nnewsame");
-    machine.run("down -v");
+    machine.run("down -v --yes");
     disk.await_count_of_mirrors(0);
 }
 
