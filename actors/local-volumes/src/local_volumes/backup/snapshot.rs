@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use actors_sessions::{exec::HoldLease, node_calls::SendMode};
 use protocol::{
+    backups::BRIEF_PAUSE_MAX,
     release::{NodeProgram, ReleaseAge},
     swarm::{
         BackupOmission, LocalVolume, SavedGroup, SavedVolume, SnapshotOrder, SnapshotReport,
@@ -29,8 +30,7 @@ use crate::{
     },
 };
 
-/// The longest pause at any time of the day, and the longest one at night.
-const BRIEF_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The longest pause at night.
 const LONG_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// How often a pause is tried while its obstacle is a passing one, and the delay between two attempts.
