@@ -15,6 +15,7 @@ use protocol::{
     },
     wire::{ListServicesRequest, ServiceSpec},
 };
+use rollout::NAMESPACE_LABEL;
 use swarm_client::{Client, Error, error::reason};
 
 use crate::{
@@ -57,13 +58,15 @@ impl OldRestore {
             .map_err(|why| Error::Failed(format!("cannot use the passphrase: {why}")))?;
         let (catalog, archives) = download(client, snapshot, passphrase).await?;
 
+        let listed = client.control.list_services(ListServicesRequest::default()).await?;
+        let specs =
+            Vec::from_iter(listed.into_inner().services.into_iter().filter_map(|one| one.spec));
+
         let choice = match scope {
-            Scope::Services(wanted) => of_services(&catalog, wanted),
+            Scope::Services(wanted) => of_services(&catalog, wanted, &specs),
             Scope::LostNodeId(node_id) => {
                 let present = restore::present_catalog(client).await?;
-                let listed = client.control.list_services(ListServicesRequest::default()).await?;
-                let specs = listed.into_inner().services.into_iter().filter_map(|one| one.spec);
-                of_lost_node(&catalog, &present, &Vec::from_iter(specs), node_id)
+                of_lost_node(&catalog, &present, &specs, node_id)
             }
             Scope::AllLostData(_) => {
                 Choice { volumes: catalog.volumes().collect(), ..Default::default() }
@@ -162,13 +165,22 @@ async fn download(
     Ok(opened)
 }
 
-fn of_services<'c>(catalog: &'c VolumeCatalog, wanted: &RestoredServices) -> Choice<'c> {
-    let volumes = catalog.volumes().filter(|volume| is_wanted(volume, wanted, catalog));
+fn of_services<'c>(
+    catalog: &'c VolumeCatalog,
+    wanted: &RestoredServices,
+    specs: &[ServiceSpec],
+) -> Choice<'c> {
+    let volumes = catalog.volumes().filter(|volume| is_wanted(volume, wanted, catalog, specs));
 
     Choice { volumes: volumes.collect(), ..Default::default() }
 }
 
-fn is_wanted(volume: &SavedVolume, wanted: &RestoredServices, catalog: &VolumeCatalog) -> bool {
+fn is_wanted(
+    volume: &SavedVolume,
+    wanted: &RestoredServices,
+    catalog: &VolumeCatalog,
+    specs: &[ServiceSpec],
+) -> bool {
     let uses = Vec::from_iter(uses_of(catalog, &volume.name));
     if uses.is_empty() {
         return wanted.project.is_empty() && wanted.services.contains(&volume.name);
@@ -184,7 +196,15 @@ fn is_wanted(volume: &SavedVolume, wanted: &RestoredServices, catalog: &VolumeCa
     let has_writer = uses.iter().any(|one| one.is_written);
     let mut owners = uses.iter().filter(|one| one.is_written || !has_writer);
 
-    owners.any(|one| one.project == wanted.project && is_named(&one.service))
+    // A use names no stack that `stack deploy` has created, so the label of its service tells.
+    let is_in_stack = |service: &str| {
+        let spec = specs.iter().find(|spec| spec.name() == service);
+        spec.and_then(|spec| spec.label(NAMESPACE_LABEL)) == Some(wanted.project.as_str())
+    };
+
+    owners.any(|one| {
+        (one.project == wanted.project || is_in_stack(&one.service)) && is_named(&one.service)
+    })
 }
 
 fn uses_of<'c>(catalog: &'c VolumeCatalog, place: &'c str) -> impl Iterator<Item = &'c PlaceUse> {
@@ -329,7 +349,7 @@ mod tests {
             services: services.iter().map(ToString::to_string).collect(),
             ..Default::default()
         };
-        names(&of_services(&catalog(), &wanted))
+        names(&of_services(&catalog(), &wanted, &[]))
     }
 
     fn names(choice: &Choice<'_>) -> Vec<String> {
