@@ -67,7 +67,8 @@ impl Repository {
     /// Returns the repository of release 0.6, which is the destination itself.
     pub fn of_release_0_6(destination: Destination) -> Self {
         let location = destination.location.clone();
-        let password = destination.keys.passphrase.clone();
+        // restic has read it from a file, and ignores white space around the content of such a file.
+        let password = destination.keys.passphrase.trim().to_owned();
 
         Self { destination, location, password }
     }
