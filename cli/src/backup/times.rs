@@ -1,7 +1,5 @@
 //! The times of snapshots, in the operator's time zone. They are milliseconds since 1970.
 
-use std::{env, fs};
-
 use jiff::{
     Timestamp,
     civil::Time,
@@ -21,18 +19,9 @@ const SECOND: i64 = 1000;
 pub(super) const AT_HELP: &str = "Use the last snapshot up to a time (2027-01-08T14:30, in your time \
     zone unless it names another) or of at least an age (2h) [default: the newest]";
 
-/// Returns the time zone of this machine, or UTC if that has no known name.
-pub(super) fn local_zone() -> TimeZone {
-    let link = || Some(fs::read_link("/etc/localtime").ok()?.display().to_string());
-    let setting = env::var("TZ").ok().or_else(link).unwrap_or_default();
-    let name = setting.rsplit("zoneinfo/").next().unwrap_or_default().trim_start_matches(':');
-
-    TimeZoneDatabase::bundled().get(name).unwrap_or(TimeZone::UTC)
-}
-
 /// Writes a time as `--at` reads it.
 pub(super) fn exact(time: i64) -> String {
-    exact_in(time, &local_zone())
+    exact_in(time, &TimeZone::system())
 }
 
 fn exact_in(time: i64, zone: &TimeZone) -> String {
@@ -62,7 +51,7 @@ pub(super) fn now() -> i64 {
 pub(super) fn parse_limit(given: &str) -> Result<i64, Invalid> {
     let limit = match value::span(given) {
         Ok(age) => i64::try_from(age.as_millis()).ok().map(|age| now() + SECOND - 1 - age),
-        Err(_) => end_of(given.trim(), &local_zone()),
+        Err(_) => end_of(given.trim(), &TimeZone::system()),
     };
 
     // In a request, 0 would select the newest snapshot.

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, env, path::PathBuf};
 
 use backup::{Location, Passphrase};
 use clap::Args;
+use jiff::tz::{TimeZone, TimeZoneDatabase};
 use protocol::{
     random::os_random,
     swarm::{BackupKeys, BackupPolicy, InitBackupsRequest},
@@ -19,7 +20,7 @@ use super::{
     calls, listing,
     policy::PolicyFlags,
     recovery_files::{self, RecoveryFiles},
-    runs, times,
+    runs,
 };
 use crate::{connection::Connection, text};
 
@@ -108,7 +109,7 @@ async fn changed_policy(
     let list = calls::list(client, None).await?;
 
     let policy = if list.destination.is_empty() {
-        let time_zone = times::local_zone().iana_name().unwrap_or_default().to_owned();
+        let time_zone = local_zone_name().unwrap_or_default();
         BackupPolicy { time_zone, ..BackupPolicy::standard() }
     } else if flags.is_empty() {
         return Ok(None);
@@ -116,6 +117,13 @@ async fn changed_policy(
         list.policy.unwrap_or_default()
     };
     flags.applied_to(policy).map(Some)
+}
+
+/// Returns the name of the time zone of this machine, if the leader will know it.
+fn local_zone_name() -> Option<String> {
+    let name = TimeZone::system().iana_name()?.to_owned();
+
+    TimeZoneDatabase::bundled().get(&name).is_ok().then_some(name)
 }
 
 /// Returns the passphrase that the user has chosen, or else that of the first `earlier` keys, or else a new one.
