@@ -38,6 +38,8 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ),
     ("node/network/src/resolver/ipv6_relay/tcp.rs", 1, "one connection"),
     ("node/network/src/resolver/ipv6_relay/udp.rs", 1, "one flow"),
+    ("node/restic/src/process.rs", 1, "only waits for a process"),
+    ("node/restic/src/relay.rs", 1, "another process, which ends with any thread"),
     ("node/os/src/thread.rs", 1, "the thread of a tree"),
 ];
 
