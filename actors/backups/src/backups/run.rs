@@ -274,14 +274,11 @@ impl Run {
             }
         };
 
-        let earlier = records::snapshots_of(&self.context.store.view(), &self.due.repository);
-        let has_same_data =
-            |one: &BackupSnapshot| one.items.iter().any(|item| attempt.keys.contains(&item.key));
         let request = SnapshotRequest {
             group: group.clone(),
             writers,
             password: self.repository.keys.password_of(&self.due.repository),
-            parent_id: earlier.into_iter().find(has_same_data).map(|parent| parent.id),
+            parent_id: self.find_parent(&attempt.keys).await,
             server: self.context.server_of(self.repository.clone()),
             progress: progress.clone(),
         };
@@ -302,6 +299,23 @@ impl Run {
         attempt.paused_milliseconds = stored.pause.as_millis().try_into().unwrap_or(u64::MAX);
         attempt.snapshot = Some(self.snapshot_of_data(stored, group, plan, attempt));
         Ok(())
+    }
+
+    /// Returns the ID of the last snapshot of some items, unless the repository has lost it: restic would then fail for ever.
+    /// Asking the repository takes a second, so a recent snapshot is trusted until an attempt fails.
+    async fn find_parent(&self, keys: &[String]) -> Option<String> {
+        let earlier = records::snapshots_of(&self.context.store.view(), &self.due.repository);
+        let has_same_data =
+            |one: &BackupSnapshot| one.items.iter().any(|item| keys.contains(&item.key));
+        let parent = earlier.into_iter().find(has_same_data)?;
+
+        let is_recent = self.context.now() - parent.taken_at < 2 * self.policy.interval();
+        let has_failed = self.stored_set().failed_items().any(|item| keys.contains(&item.key));
+        if has_failed || !is_recent {
+            let ids = slice::from_ref(&parent.id);
+            self.context.storage.check_snapshots(&self.repository, ids).await.ok()?;
+        }
+        Some(parent.id)
     }
 
     /// Fails unless a node has reported a new and complete snapshot that the repository has. With a false report, a node could
