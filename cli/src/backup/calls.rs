@@ -47,7 +47,7 @@ pub(super) async fn list(
 }
 
 /// Returns `None` if the cluster has no destination.
-pub(super) async fn keys(client: &mut Client) -> Result<Option<BackupKeys>, Error> {
+pub(crate) async fn keys(client: &mut Client) -> Result<Option<BackupKeys>, Error> {
     let call = async |client: &mut Client| {
         prompt_answer(backups(client).get_backup_keys(GetBackupKeysRequest {})).await
     };

@@ -1,7 +1,7 @@
 //! Backups. This file has `cluster backup`, and the backup that `node upgrade` makes. The modules [`command`] and [`restore`]
 //! work with those that the cluster makes by itself.
 
-mod calls;
+pub(crate) mod calls;
 pub(crate) mod command;
 mod completeness;
 mod environment;

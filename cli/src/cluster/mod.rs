@@ -35,6 +35,7 @@ use crate::{
     backup,
     connection::Connection,
     output::{self, CommonFilters, FORMAT_HELP, Format, Listing, docker, json},
+    servers::rebuild::{self, RebuildCluster},
     status, text,
 };
 
@@ -70,6 +71,8 @@ pub(crate) enum Command {
     /// Manage operators, who use swarmctl from other machines
     #[command(subcommand, arg_required_else_help = true)]
     Operator(operator::OperatorCommand),
+    /// Bring a lost cluster back on new servers, with its data, from its recovery file
+    Rebuild(RebuildCluster),
     /// Give this node the new address of a manager (needs swarmd --idle)
     Reconnect {
         /// Address of the manager
@@ -115,6 +118,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Join(flags) => membership::join(connection.open_node().await?, flags).await,
         Command::Leave { force } => membership::leave(connection.open_node().await?, force).await,
         Command::JoinToken(arguments) => join_token::print(&mut client.await?, arguments).await,
+        Command::Rebuild(flags) => Box::pin(rebuild::run(flags)).await,
         Command::Reconnect { manager } => {
             membership::reconnect(connection.open_node().await?, manager).await
         }

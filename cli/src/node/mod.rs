@@ -31,6 +31,7 @@ use crate::{
     output::{self, Format, Listing, Output, docker, json},
     servers::{
         add::{self, AddNodes},
+        replace::{self, ReplaceNode},
         upgrade::{self, UpgradeNodes},
     },
     several::{for_each, show_each},
@@ -108,6 +109,8 @@ pub(crate) enum Command {
         #[arg(short, long)]
         force: bool,
     },
+    /// Give the role, labels, data and services of a lost server to another, and remove its node
+    Replace(ReplaceNode),
     /// Update a node
     Update {
         /// Node ID or name
@@ -125,6 +128,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     let (nodes, change) = match command {
         Command::Activate { node } => (vec![node], Change::Activate),
         Command::Add(flags) => return Box::pin(add::run(flags, connection)).await,
+        Command::Replace(flags) => return Box::pin(replace::run(flags, connection)).await,
         Command::Upgrade(flags) => return Box::pin(upgrade::run(flags, connection)).await,
         Command::Demote { nodes } => (nodes, Change::Demote),
         Command::Drain { node, options } => {

@@ -5,10 +5,7 @@ use std::collections::BTreeSet;
 
 use swarm_client::Client;
 
-use crate::servers::formation::is_meant_to_manage;
-
-const TWO_REMAIN: &str = "two managers remain, and the cluster has no leader if either fails: add \
-                          a third with `swarmctl node promote NODE`";
+use crate::servers::formation::{TWO_MANAGERS_REMAIN, is_meant_to_manage};
 
 pub(crate) const SECOND_MANAGER: &str = "two managers are less safe than one, because the cluster has no leader if either fails: \
      add a third with `swarmctl node promote NODE`, or demote one";
@@ -41,7 +38,7 @@ impl Managers {
         let remaining = self.0.difference(demoted_ids).count();
         let has_dropped_to_two = remaining == 2 && self.0.len() > 2;
 
-        has_dropped_to_two.then_some(TWO_REMAIN)
+        has_dropped_to_two.then_some(TWO_MANAGERS_REMAIN)
     }
 }
 
@@ -57,7 +54,7 @@ mod tests {
 
     #[test]
     fn several_demotions_are_counted_together() {
-        assert_eq!(warning(&["a", "b", "c", "d"], &["a", "b"]), Some(TWO_REMAIN));
+        assert_eq!(warning(&["a", "b", "c", "d"], &["a", "b"]), Some(TWO_MANAGERS_REMAIN));
         assert_eq!(warning(&["a", "b", "c"], &["a", "b"]), None);
     }
 

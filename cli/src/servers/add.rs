@@ -1,7 +1,11 @@
 //! `node add`: makes nodes of servers that are reached over SSH. Each step is skipped if it is done, so a repetition finishes
 //! an interrupted command.
 
-use std::{net::Ipv4Addr, path::PathBuf};
+use std::{
+    net::Ipv4Addr,
+    path::{Path, PathBuf},
+    slice,
+};
 
 use clap::Args;
 use protocol::{
@@ -65,7 +69,7 @@ struct TargetCluster {
 }
 
 /// A server that is in no cluster yet, and has passed its checks.
-struct Newcomer<'s> {
+pub(super) struct Newcomer<'s> {
     server: &'s Server,
     can_encrypt: bool,
 }
@@ -76,7 +80,7 @@ pub(crate) async fn run(flags: AddNodes, connection: &Connection) -> Result<(), 
     }
 
     let selected = if flags.new_cluster { None } else { open_selected(connection).await? };
-    let context_servers = flags.servers_to_save(connection, selected.is_some())?;
+    let mut context_servers = flags.servers_to_save(connection, selected.is_some())?;
 
     let mut servers = Server::describe_all(&flags.servers).await?;
     let mut cluster = Box::pin(find_cluster(selected, &servers)).await?;
@@ -89,25 +93,59 @@ pub(crate) async fn run(flags: AddNodes, connection: &Connection) -> Result<(), 
         ));
     }
 
+    // A rehearsal has the ID of the real cluster, whose context must not get its servers.
+    if let Some(cluster) = &mut cluster
+        && formation::is_rehearsal(&mut cluster.client).await?
+    {
+        context_servers.clear();
+    }
+
     let mut context = None;
     if !context_servers.is_empty() {
         let cluster_id = cluster.as_ref().map(|cluster| cluster.id.as_str());
         context = Some(SavedContext::find(flags.name.as_deref(), cluster_id, &context_servers)?);
     }
 
-    if has_newcomers {
-        let newcomers = prepare(&flags, &servers).await?;
-        let joined = Box::pin(bring_in(&flags, &newcomers, &mut cluster)).await?;
-
-        for (destination, node_id) in joined {
-            let server = servers.iter_mut().find(|server| server.destination == destination);
-            server.expect("it was a newcomer").node_id = Some(node_id);
-        }
+    if let Some(package) = check_newcomers(flags.package.as_deref(), &servers)? {
+        Box::pin(admit(&package, flags.encryption(), &mut servers, &mut cluster)).await?;
     }
 
     let mut cluster = cluster.expect("a server was a member, or has created it");
     Box::pin(complete(&mut cluster, &servers)).await?;
     flags.save_context(context, cluster.id)
+}
+
+/// Makes workers of those servers that are in no cluster, and waits for the nodes of all. `package` is the result of
+/// [`check_newcomers`].
+pub(super) async fn join_newcomers(
+    client: &mut Client,
+    package: Option<Package>,
+    servers: &mut [Server],
+) -> Result<(), Error> {
+    if let Some(package) = package {
+        let id = formation::read_cluster(client).await?.id;
+        let mut cluster = Some(TargetCluster { client: client.clone(), id, is_forming: false });
+
+        Box::pin(admit(&package, Encryption::OnPublicAddresses, servers, &mut cluster)).await?;
+    }
+    await_nodes(client, servers).await
+}
+
+/// Installs and joins the servers that are in no cluster, and notes the IDs of their nodes.
+async fn admit(
+    package: &Package,
+    encryption: Encryption,
+    servers: &mut [Server],
+    cluster: &mut Option<TargetCluster>,
+) -> Result<(), Error> {
+    let newcomers = install_newcomers(package, servers).await?;
+    let joined = Box::pin(bring_in(encryption, &newcomers, cluster)).await?;
+
+    for (destination, node_id) in joined {
+        let server = servers.iter_mut().find(|server| server.destination == destination);
+        server.expect("it was a newcomer").node_id = Some(node_id);
+    }
+    Ok(())
 }
 
 /// Installs the servers without calling any cluster, because the selected one may be lost.
@@ -119,7 +157,9 @@ async fn install_only(flags: &AddNodes) -> Result<(), Error> {
         ));
     }
 
-    prepare(flags, &servers).await?;
+    if let Some(package) = check_newcomers(flags.package.as_deref(), &servers)? {
+        install_newcomers(&package, &servers).await?;
+    }
     text::print_line("The servers are installed, and in no cluster.")
 }
 
@@ -173,9 +213,7 @@ async fn find_cluster(
         })?;
     for member in members {
         if nodes.iter().all(|node| member.node_id.as_ref() != Some(&node.id)) {
-            return Err(member.error(
-                "it is in another cluster: if that is not needed, run `swarmctl cluster leave` there",
-            ));
+            return Err(member.in_other_cluster());
         }
     }
 
@@ -184,16 +222,31 @@ async fn find_cluster(
     Ok(Some(TargetCluster { client, id, is_forming }))
 }
 
-/// Installs and checks the servers that are in no cluster. Nothing is installed unless all of them are suitable.
-async fn prepare<'s>(flags: &AddNodes, servers: &'s [Server]) -> Result<Vec<Newcomer<'s>>, Error> {
-    let package = Package::find(flags.package.as_deref())?;
-    let free = Vec::from_iter(servers.iter().filter(|server| server.node_id.is_none()));
-    for server in &free {
+/// Fails unless all servers that are in no cluster can become nodes. Returns their package, if there are such servers.
+pub(super) fn check_newcomers(
+    package_file: Option<&Path>,
+    servers: &[Server],
+) -> Result<Option<Package>, Error> {
+    if servers.iter().all(|server| server.node_id.is_some()) {
+        return Ok(None);
+    }
+
+    let package = Package::find(package_file)?;
+    for server in servers.iter().filter(|server| server.node_id.is_none()) {
         server.check_is_free()?;
         server.check_fits(&package)?;
     }
+    Ok(Some(package))
+}
 
-    let versions = on_all(free.iter().map(|server| server.stage(&package))).await?;
+/// Installs and checks the servers that are in no cluster. Nothing is installed unless the package runs on all of them.
+pub(super) async fn install_newcomers<'s>(
+    package: &Package,
+    servers: &'s [Server],
+) -> Result<Vec<Newcomer<'s>>, Error> {
+    let free = Vec::from_iter(servers.iter().filter(|server| server.node_id.is_none()));
+
+    let versions = on_all(free.iter().map(|server| server.stage(package))).await?;
     on_all(free.into_iter().zip(versions).map(|(server, version)| install(server, version))).await
 }
 
@@ -234,13 +287,12 @@ fn problems_in_check(server: &Server, report: &str) -> Vec<Finding> {
 
 /// Tests the ports, creates the cluster unless it exists, and joins the newcomers. Returns each with the ID of its node.
 async fn bring_in(
-    flags: &AddNodes,
+    encryption: Encryption,
     newcomers: &[Newcomer<'_>],
     cluster: &mut Option<TargetCluster>,
 ) -> Result<Vec<(SshDestination, String)>, Error> {
     let mut managers = Vec::new();
-    let mut tunnels =
-        TunnelPorts { data_path: DATA_PATH_PORT as u16, encryption: flags.encryption() };
+    let mut tunnels = TunnelPorts { data_path: DATA_PATH_PORT as u16, encryption };
     if let Some(cluster) = cluster {
         managers = formation::read_manager_addresses(&mut cluster.client).await?;
         if managers.is_empty() {
@@ -327,15 +379,21 @@ fn check_can_encrypt(newcomers: &[Newcomer<'_>]) -> Result<(), Error> {
     ))
 }
 
+async fn await_nodes(client: &mut Client, servers: &[Server]) -> Result<(), Error> {
+    for server in servers {
+        let node_id = server.node_id.as_deref().expect("it has joined");
+        let is_working = async |_: &mut Client, node: &Node| formation::is_working(node);
+
+        formation::await_node(client, server, node_id, is_working).await?;
+    }
+    Ok(())
+}
+
 /// Waits for the nodes of all servers, and gives a forming cluster its managers.
 async fn complete(cluster: &mut TargetCluster, servers: &[Server]) -> Result<(), Error> {
     let client = &mut cluster.client;
     let node_id_of = |server: &Server| server.node_id.clone().expect("it has joined");
-    let is_working = async |_: &mut Client, node: &Node| formation::is_working(node);
-
-    for server in servers {
-        formation::await_node(client, server, &node_id_of(server), is_working).await?;
-    }
+    await_nodes(client, servers).await?;
 
     let nodes = formation::read_nodes(client).await?;
     let managers = nodes.iter().filter(|node| formation::is_meant_to_manage(node));
@@ -353,7 +411,7 @@ async fn complete(cluster: &mut TargetCluster, servers: &[Server]) -> Result<(),
         let is_promoted = !is_manager(server) && vacancies > 0;
         if is_promoted {
             formation::promote(client, &node_id_of(server)).await?;
-            formation::await_node(client, server, &node_id_of(server), is_working).await?;
+            await_nodes(client, slice::from_ref(server)).await?;
             vacancies -= 1;
         }
 

@@ -4,6 +4,7 @@
 //! repeated command knows whether it may still promote nodes.
 
 use std::{
+    collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr},
     slice,
     time::Duration,
@@ -11,20 +12,25 @@ use std::{
 
 use protocol::{
     swarm::{
-        InitClusterRequest, JoinClusterRequest, NodeAddresses, local_node_client::LocalNodeClient,
+        BackupStanding, GetSummaryRequest, InitClusterRequest, JoinClusterRequest, NodeAddresses,
+        local_node_client::LocalNodeClient,
     },
     wire::{
-        Cluster, ClusterSpec, ListServicesRequest, Node, NodeRole, UpdateClusterRequest,
+        Cluster, ClusterSpec, ListServicesRequest, Node, NodeRole, NodeSpec, UpdateClusterRequest,
         UpdateNodeRequest, node_status::State, raft_member_status::Reachability,
     },
 };
 use swarm_client::{Client, Error, retry::retry_on_conflict, ssh::SshContext};
 use tokio::time::{Instant, sleep};
+use tonic::Code;
 
 use super::{addresses::MANAGER_PORT, server::Server};
 use crate::join_address;
 
 const FORMING_LABEL: &str = "swarm.cluster.forming";
+
+pub(crate) const TWO_MANAGERS_REMAIN: &str = "two managers remain, and the cluster has no leader if either fails: add a third with \
+     `swarmctl node promote NODE`";
 
 /// How long a node may take to become ready, or a reachable manager.
 const NODE_TIMEOUT: Duration = Duration::from_secs(180);
@@ -42,6 +48,41 @@ pub(super) async fn read_cluster(client: &mut Client) -> Result<Cluster, Error> 
 
 pub(super) async fn read_nodes(client: &mut Client) -> Result<Vec<Node>, Error> {
     client.until_answered(async |client| client.all_nodes().await).await
+}
+
+pub(super) async fn read_labels(client: &mut Client) -> Result<BTreeMap<String, String>, Error> {
+    let annotations = read_cluster(client).await?.spec.unwrap_or_default().annotations;
+
+    Ok(annotations.unwrap_or_default().labels)
+}
+
+/// Sets a label of the cluster, or removes it for `None`.
+pub(super) async fn set_label(
+    client: &mut Client,
+    key: &str,
+    value: Option<&str>,
+) -> Result<(), Error> {
+    change_spec(client, |spec| {
+        let labels = &mut spec.annotations.get_or_insert_default().labels;
+        match value {
+            Some(value) => labels.insert(key.to_owned(), value.to_owned()),
+            None => labels.remove(key),
+        };
+    })
+    .await
+}
+
+/// Whether `cluster rebuild --rehearse` has made the cluster.
+pub(super) async fn is_rehearsal(client: &mut Client) -> Result<bool, Error> {
+    match client.summaries.get_summary(GetSummaryRequest {}).await {
+        Ok(answer) => {
+            let backups = answer.into_inner().backups.unwrap_or_default();
+            Ok(backups.standing() == BackupStanding::Rehearsal)
+        }
+        // The manager is Docker.
+        Err(status) if status.code() == Code::Unimplemented => Ok(false),
+        Err(status) => Err(status.into()),
+    }
 }
 
 fn node_addresses(address: Ipv4Addr) -> NodeAddresses {
@@ -65,8 +106,7 @@ pub(super) async fn create(server: &Server, address: Ipv4Addr) -> Result<(Client
 
 /// Whether a cluster has the label, or has come no further than its creation on one of these servers.
 pub(super) async fn is_forming(client: &mut Client, servers: &[Server]) -> Result<bool, Error> {
-    let annotations = read_cluster(client).await?.spec.unwrap_or_default().annotations;
-    if annotations.unwrap_or_default().labels.contains_key(FORMING_LABEL) {
+    if read_labels(client).await?.contains_key(FORMING_LABEL) {
         return Ok(true);
     }
 
@@ -93,10 +133,7 @@ pub(super) async fn begin(client: &mut Client, encryption: Option<bool>) -> Resu
 }
 
 pub(super) async fn end(client: &mut Client) -> Result<(), Error> {
-    change_spec(client, |spec| {
-        spec.annotations.get_or_insert_default().labels.remove(FORMING_LABEL);
-    })
-    .await
+    set_label(client, FORMING_LABEL, None).await
 }
 
 async fn change_spec(client: &mut Client, change: impl Fn(&mut ClusterSpec)) -> Result<(), Error> {
@@ -209,10 +246,18 @@ pub(super) fn is_working(node: &Node) -> bool {
 }
 
 pub(super) async fn promote(client: &mut Client, node_id: &str) -> Result<(), Error> {
+    change_node(client, node_id, |spec| spec.set_desired_role(NodeRole::Manager)).await
+}
+
+pub(super) async fn change_node(
+    client: &mut Client,
+    node_id: &str,
+    change: impl Fn(&mut NodeSpec),
+) -> Result<(), Error> {
     let attempt = async |client: &mut Client| {
         let node = client.node(node_id).await?;
         let mut spec = node.spec.unwrap_or_default();
-        spec.set_desired_role(NodeRole::Manager);
+        change(&mut spec);
 
         let node_version = node.meta.and_then(|meta| meta.version);
         let request = UpdateNodeRequest { node_id: node.id, node_version, spec: Some(spec) };

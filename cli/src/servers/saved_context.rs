@@ -10,7 +10,7 @@ use crate::contexts;
 /// A context that is about to be written.
 pub(super) struct SavedContext {
     pub(super) name: String,
-    servers: Vec<SshDestination>,
+    pub(super) servers: Vec<SshDestination>,
 }
 
 impl SavedContext {
@@ -34,15 +34,20 @@ impl SavedContext {
             )));
         }
 
-        for server in servers {
-            if !context.servers.contains(server) {
-                context.servers.push(server.clone());
-            }
-        }
+        context.add(servers);
         Ok(context)
     }
 
-    fn of_cluster(cluster_id: &str) -> Option<Self> {
+    /// Adds the servers that it lacks.
+    pub(super) fn add<'s>(&mut self, servers: impl IntoIterator<Item = &'s SshDestination>) {
+        for server in servers {
+            if !self.servers.contains(server) {
+                self.servers.push(server.clone());
+            }
+        }
+    }
+
+    pub(super) fn of_cluster(cluster_id: &str) -> Option<Self> {
         contexts::saved_names().into_iter().find_map(|name| {
             let saved = contexts::read_ssh(&contexts::file_of(&name).ok()?)?;
             let is_same = saved.cluster_id.as_deref() == Some(cluster_id);

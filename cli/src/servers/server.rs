@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     fmt::Display,
+    io,
     process::{Output, Stdio},
     time::Duration,
 };
@@ -11,9 +12,9 @@ use futures_util::future::join_all;
 use swarm_client::{
     Error,
     error::reason,
-    ssh::{SshDestination, SshTraffic, describe_failure, node_id_in},
+    ssh::{SshDestination, SshTraffic, cluster_id_in, describe_failure, node_id_in},
 };
-use tokio::{process::Command, time::timeout};
+use tokio::{io::AsyncWriteExt, process::Command, time::timeout};
 
 use super::package::{Package, PackageKind};
 use crate::text;
@@ -55,7 +56,7 @@ impl Server {
         Ok(servers)
     }
 
-    async fn describe(destination: &SshDestination) -> Result<Self, Error> {
+    pub(super) async fn describe(destination: &SshDestination) -> Result<Self, Error> {
         let mut server =
             Self { destination: destination.clone(), node_id: None, facts: BTreeMap::new() };
 
@@ -64,7 +65,7 @@ impl Server {
             server.facts.insert(key.to_owned(), value.to_owned());
         }
 
-        let certificate = server.fact("certificate").replace('|', "\n");
+        let certificate = server.certificate();
         if !certificate.is_empty() {
             let damaged = || server.error("the certificate in its state directory is damaged");
             server.node_id = Some(node_id_in(&certificate).ok_or_else(damaged)?);
@@ -74,6 +75,37 @@ impl Server {
 
     fn fact(&self, key: &str) -> &str {
         self.facts.get(key).map_or("", String::as_str)
+    }
+
+    /// Returns the certificate of its node as PEM; empty if it is in no cluster.
+    fn certificate(&self) -> String {
+        self.fact("certificate").replace('|', "\n")
+    }
+
+    pub(super) fn cluster_id(&self) -> Option<String> {
+        cluster_id_in(&self.certificate())
+    }
+
+    /// Returns the name that its node has, or will have.
+    pub(super) fn hostname(&self) -> &str {
+        self.fact("hostname")
+    }
+
+    /// Whether an address is that of one of its interfaces, or the one at which the user reaches it.
+    pub(super) fn has_address(&self, address: &str) -> bool {
+        let mut own = self.fact("addresses").split_whitespace();
+
+        self.destination.host() == address || own.any(|own| own == address)
+    }
+
+    /// Whether it has a copy of the state of a cluster.
+    pub(super) fn is_manager(&self) -> bool {
+        self.node_id.is_some() && self.has("raft_log")
+    }
+
+    /// Returns what an unfinished `cluster rebuild` has noted there; empty if there is none.
+    pub(super) fn rebuild_note(&self) -> &str {
+        self.fact("rebuild_note")
     }
 
     fn has(&self, what: &str) -> bool {
@@ -207,12 +239,38 @@ impl Server {
         self.execute(command).await
     }
 
+    /// Runs a step that reads a text, which may be a secret, from its standard input.
+    pub(super) async fn output_with_input(
+        &self,
+        arguments: &[&str],
+        input: &str,
+    ) -> Result<Output, Error> {
+        let mut command = self.command(arguments);
+
+        self.within_time(async {
+            let mut child = command.spawn()?;
+            let mut pipe = child.stdin.take().expect("it is a pipe");
+            // If the step ends early, its output has the cause.
+            let write = async move { pipe.write_all(input.as_bytes()).await.ok() };
+
+            tokio::join!(write, child.wait_with_output()).1
+        })
+        .await
+    }
+
     pub(super) fn command(&self, arguments: &[&str]) -> Command {
         self.destination.command(SCRIPT, arguments, SshTraffic::Commands)
     }
 
     async fn execute(&self, mut command: Command) -> Result<Output, Error> {
-        match timeout(STEP_TIMEOUT, command.output()).await {
+        self.within_time(command.output()).await
+    }
+
+    async fn within_time(
+        &self,
+        step: impl Future<Output = io::Result<Output>>,
+    ) -> Result<Output, Error> {
+        match timeout(STEP_TIMEOUT, step).await {
             Ok(output) => output.map_err(|error| self.error(reason(&error))),
             Err(_) => Err(self.error("a step has not ended within 30 minutes")),
         }
@@ -227,6 +285,12 @@ impl Server {
 
     pub(super) fn report(&self, progress: impl Display) {
         text::report_line(format!("{}: {progress}", self.destination));
+    }
+
+    pub(super) fn in_other_cluster(&self) -> Error {
+        self.error(
+            "it is in another cluster: if that is not needed, run `swarmctl cluster leave` there",
+        )
     }
 
     pub(super) fn error(&self, problem: impl Display) -> Error {

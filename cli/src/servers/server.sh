@@ -1,6 +1,6 @@
 # shellcheck shell=sh
-# What `swarmctl node add` and `node upgrade` do on a server, as root: the first argument names the step. Each step can be
-# repeated. ssh_preamble.sh has set `certificate` and the variables of /etc/default/swarmd.
+# What `swarmctl node add`, `node upgrade` and `cluster rebuild` do on a server, as root: the first argument names the step.
+# Each step can be repeated. ssh_preamble.sh has set `certificate` and the variables of /etc/default/swarmd.
 set -eu
 
 staged=/usr/local/lib/swarmd-staged
@@ -8,6 +8,9 @@ staged=/usr/local/lib/swarmd-staged
 restart_mark=/run/swarmd-needs-restart
 # Locked during an installation, which continues if its swarmctl is interrupted.
 installation_lock=/run/swarmd-installation.lock
+state_directory=${SWARMD_STATE_DIR:-/var/lib/swarmd}
+# Exists on the restored manager until `cluster rebuild` is complete.
+rebuild_note=/var/lib/swarmd-rebuild.json
 export DOCKER_HOST="${SWARMD_ENGINE_ADDR:-unix:///var/run/docker.sock}"
 # needrestart would restart other services, such as Docker.
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
@@ -71,6 +74,10 @@ describe() {
 
     echo "machine=$(cat /proc/sys/kernel/random/boot_id) $(readlink /proc/self/ns/net)"
     echo "system=$(uname -s) $(uname -m)"
+    echo "hostname=${SWARMD_HOSTNAME:-$(uname -n)}"
+    echo "addresses=$(ip -o address show 2>/dev/null | awk '{ sub("/.*", "", $4); print $4 }' | xargs)"
+    echo "has_raft_log=$([ -z "$(ls -A "$state_directory/raft" 2>/dev/null)" ] || echo yes)"
+    printf 'rebuild_note=%s\n' "$(cat $rebuild_note 2>/dev/null)"
     echo "has_systemd=$(has systemctl && echo yes)"
     echo "has_apt=$(has apt-get && echo yes)"
     echo "has_debian_package=$(has_debian_package && echo yes)"
@@ -147,15 +154,19 @@ install_debian_package() {
     run_apt install -y --reinstall $staged/swarmd.deb
 }
 
-# Installs the staged package, and restarts the daemon. Tasks keep running.
-activate() {
+with_installation_lock() {
     # Whoever can read the file could hold the lock.
     (umask 077 && touch $installation_lock)
     exec 9<$installation_lock
     flock --wait 10 9 || fail "another command is installing swarmd there: repeat this command when that one has ended"
 
     # The shell keeps the lock, but the programs that it starts do not inherit it.
-    install_and_restart 9>&-
+    "$@" 9>&-
+}
+
+# Installs the staged package, and restarts the daemon. Tasks keep running.
+activate() {
+    with_installation_lock install_and_restart
 }
 
 install_and_restart() {
@@ -174,6 +185,43 @@ install_and_restart() {
 
 check() {
     swarmd check --executor docker
+}
+
+# Describes the newest backup of the recovery file on standard input.
+inspect_backup() {
+    exec swarmd inspect --recovery-file - --format json
+}
+
+note_rebuild() {
+    (umask 077 && cat >$rebuild_note.new)
+    sync $rebuild_note.new
+    mv $rebuild_note.new $rebuild_note
+    sync "$(dirname $rebuild_note)"
+}
+
+# Makes this server the manager of the cluster whose recovery file is on standard input. The arguments are its address, and
+# further flags of `swarmd restore`.
+restore_cluster() {
+    with_installation_lock stop_and_restore "$@"
+}
+
+stop_and_restore() {
+    [ ! -f "$certificate" ] || fail "it has just become a node of a cluster"
+    systemctl stop swarmd </dev/null
+
+    sed -i '/^SWARMD_ADVERTISE_REMOTE_API=/d' /etc/default/swarmd
+    printf '\nSWARMD_ADVERTISE_REMOTE_API=%s\n' "$1" >>/etc/default/swarmd
+    shift
+
+    swarmd restore --state-dir "$state_directory" --recovery-file - "$@"
+}
+
+start_daemon() {
+    systemctl start swarmd
+}
+
+end_rebuild() {
+    rm -f $rebuild_note
 }
 
 list_addresses() {

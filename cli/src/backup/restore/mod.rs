@@ -3,6 +3,8 @@
 mod job;
 mod old;
 
+use std::mem;
+
 use clap::{Args, builder::NonEmptyStringValueParser};
 use protocol::{
     finding::FindingCode,
@@ -148,6 +150,14 @@ impl Restoration {
             return Ok(());
         }
         Err(Error::Failed(format!("nothing was restored: {}", refusals.join("; "))))
+    }
+
+    /// Returns the refusals, for a caller that goes on without that data. The restore then no longer fails because of them.
+    pub(crate) fn take_refusals(&mut self) -> Vec<String> {
+        match &mut self.source {
+            Source::Record(plan) => mem::take(&mut plan.refusals),
+            Source::Old(old) => mem::take(&mut old.plan.refusals),
+        }
     }
 
     /// Shows each piece of data with its age, the notices and the refusals. Then it asks, unless the user `has_agreed` with
