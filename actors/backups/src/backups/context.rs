@@ -48,6 +48,8 @@ pub struct BackupContext {
     generators: Arc<AtomicU64>,
     /// The IDs of the snapshots that had expired when this leader last saved the state of the cluster.
     deletable_ids: Arc<Mutex<BTreeSet<String>>>,
+    /// Making it reads all services for each volume, so it is kept until the store has changed.
+    plan: Arc<Mutex<Option<Arc<BackupPlan>>>>,
 }
 
 impl BackupContext {
@@ -65,6 +67,7 @@ impl BackupContext {
             environment,
             generators: Arc::default(),
             deletable_ids: Arc::default(),
+            plan: Arc::default(),
         }
     }
 
@@ -72,6 +75,20 @@ impl BackupContext {
     /// record needs the others.
     pub(super) fn deletable_ids(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.deletable_ids.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns what the backups should contain, as of the last call of [`Self::forget_plan`] or later.
+    pub(super) fn plan(&self) -> Arc<BackupPlan> {
+        let mut plan = self.plan.lock().unwrap_or_else(PoisonError::into_inner);
+        let make = || {
+            let view = self.store.view();
+            Arc::new(BackupPlan::of(&view, &logic::settings(&view).unwrap_or_default()))
+        };
+        plan.get_or_insert_with(make).clone()
+    }
+
+    pub(super) fn forget_plan(&self) {
+        *self.plan.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     pub(super) fn now(&self) -> i64 {
@@ -141,9 +158,11 @@ impl BackupContext {
     pub(super) async fn update_sets(&self) -> Result<(), Error> {
         let view = self.store.view();
         let now = self.now();
-        let Some(settings) = logic::settings(&view) else { return Ok(()) };
+        if logic::settings(&view).is_none() {
+            return Ok(());
+        }
 
-        let outdated = records::outdated_sets(&view, &BackupPlan::of(&view, &settings), now);
+        let outdated = records::outdated_sets(&view, &self.plan(), now);
         for batch in outdated.chunks(RECORDS_PER_TRANSACTION) {
             let batch = batch.to_vec();
             self.write(move |tx| {

@@ -47,27 +47,35 @@ impl BackupContext {
         settings.imported_dumps.retain(|old| imported_dumps.iter().all(|new| new.name != old.name));
         settings.imported_dumps.extend(imported_dumps);
 
+        let mut expected = before;
         if adoption != Adoption::Own {
             if !jobs::open(&view).is_empty() {
                 return Err(refused("a restore is in progress: wait for its end"));
             }
             settings.writer_id = self.mark(&keys, cluster_id).await?;
             settings.set_standing(BackupStanding::Writer);
-            self.forget_records(before.clone()).await?;
+            expected = self.forget_records(expected).await?;
         }
 
-        let expected = before.filter(|_| adoption == Adoption::Own);
-        self.write(move |tx| replace_settings(tx, expected.as_ref(), Some(&settings))).await?;
+        self.write(move |tx| replace_settings(tx, expected.as_ref(), &settings)).await?;
         self.update_sets().await
     }
 
-    /// Removes the settings and the record of an earlier destination, whose snapshots stay there.
-    async fn forget_records(&self, settings: Option<BackupSettings>) -> Result<(), Error> {
-        // Without settings, the actor makes no new records meanwhile.
-        self.write(move |tx| replace_settings(tx, settings.as_ref(), None)).await?;
+    /// Removes the record of an earlier destination, whose snapshots stay there. Returns the settings meanwhile.
+    async fn forget_records(
+        &self,
+        before: Option<BackupSettings>,
+    ) -> Result<Option<BackupSettings>, Error> {
+        let Some(before) = before else { return Ok(None) };
+
+        // The actor then records nothing. If this call ends early, the cluster reports that it makes no backups.
+        let standing = BackupStanding::Superseded.into();
+        let idle = BackupSettings { standing, writer_id: self.new_id(), ..before.clone() };
+        let stored = idle.clone();
+        self.write(move |tx| replace_settings(tx, Some(&before), &stored)).await?;
 
         while self.write(|tx| records::forget_some(tx, RECORDS_PER_TRANSACTION)).await? {}
-        Ok(())
+        Ok(Some(idle))
     }
 
     /// Writes a new marker, and returns the ID of its writer.
@@ -132,8 +140,7 @@ impl BackupContext {
                 };
                 let refusal = marker::check_writer(&superseded);
 
-                self.write(move |tx| replace_settings(tx, Some(&before), Some(&superseded)))
-                    .await?;
+                self.write(move |tx| replace_settings(tx, Some(&before), &superseded)).await?;
                 refusal
             }
         }
@@ -147,20 +154,17 @@ fn cluster_id(view: &View) -> Result<String, Error> {
     Ok(cluster.id.to_string())
 }
 
-/// Stores or removes the settings, unless another call has changed them since they were read.
+/// Stores the settings, unless another call has changed them since they were read.
 fn replace_settings(
     tx: &mut Transaction,
     expected: Option<&BackupSettings>,
-    new: Option<&BackupSettings>,
+    new: &BackupSettings,
 ) -> Result<(), Error> {
     if logic::settings(tx).as_ref() != expected {
         return Err(refused("the settings of backups have just changed: try again"));
     }
 
-    match new {
-        Some(settings) => Ok(tx.put_state(BACKUP_SETTINGS_KEY, settings)?),
-        None => Ok(tx.remove_state::<BackupSettings>(BACKUP_SETTINGS_KEY)?),
-    }
+    Ok(tx.put_state(BACKUP_SETTINGS_KEY, new)?)
 }
 
 /// Checks the names of dumps, which become those of files.

@@ -85,15 +85,7 @@ impl RunningDump {
     /// Returns `None` once the command has succeeded.
     async fn next_output(&mut self) -> Result<Option<Bytes>, String> {
         loop {
-            let message = timeout_at(self.deadline, self.messages.next()).await;
-            let message = message.ok().filter(|_| Instant::now() < self.deadline).ok_or_else(|| {
-                format!("the dump has taken more than {:?}: `swarmctl backup update` sets that limit", self.limit)
-            })?;
-            let message = message
-                .ok_or("the dump was cut off")?
-                .map_err(|error| format!("the dump was cut off: {error}"))?;
-
-            let Some(output) = message.output else { continue };
+            let Some(output) = self.next_message().await?.output else { continue };
             if let Output::Stdout(data) = output {
                 self.has_output |= !data.is_empty();
                 return Ok(Some(data));
@@ -105,6 +97,21 @@ impl RunningDump {
             } else if let Output::ExitCode(code) = output {
                 return self.judge_exit(code).map(|()| None);
             }
+        }
+    }
+
+    async fn next_message(&mut self) -> Result<ExecOutput, String> {
+        let message = timeout_at(self.deadline, self.messages.next()).await;
+
+        // A command that never pauses would never reach the timeout.
+        match message.ok().filter(|_| Instant::now() < self.deadline) {
+            Some(Some(Ok(message))) => Ok(message),
+            Some(Some(Err(error))) => Err(format!("the dump was cut off: {error}")),
+            Some(None) => Err("the dump was cut off".to_owned()),
+            None => Err(format!(
+                "the dump has taken more than {:?}: `swarmctl backup update` sets that limit",
+                self.limit
+            )),
         }
     }
 

@@ -25,7 +25,7 @@ use actors_runtime::supervision::Address;
 use actors_state::store::{Changes, StoreEvent, state_key};
 use protocol::{
     id::NodeId,
-    swarm::{BackupSet, BackupSettings, RestoreJob},
+    swarm::{BackupSet, BackupSettings, BackupSnapshot, RestoreJob},
 };
 use tokio::time::sleep;
 
@@ -170,17 +170,37 @@ impl Handler<StoreEvent> for BackupKeeper {
     type Result = ();
 
     fn handle(&mut self, event: StoreEvent, ctx: &mut Self::Context) {
-        let needs_plan = match event {
-            StoreEvent::Committed { changes, .. } => can_affect_plan(&changes),
-            StoreEvent::Resync { view } => logic::settings(&view).is_some(),
+        let (has_other_data, needs_plan) = match event {
+            StoreEvent::Committed { changes, .. } => {
+                (can_affect_data(&changes), can_affect_schedule(&changes))
+            }
+            StoreEvent::Resync { view } => (true, logic::settings(&view).is_some()),
         };
+
+        if has_other_data {
+            self.context.forget_plan();
+        }
         if needs_plan {
             self.plan_soon(ctx);
         }
     }
 }
 
-fn can_affect_plan(changes: &Changes) -> bool {
+/// Whether the backups may have to contain something else now. The bindings of volumes and the records of projects are resources.
+fn can_affect_data(changes: &Changes) -> bool {
+    let is_of_record = |id| {
+        state_key::<BackupSet>(id)
+            .or(state_key::<BackupSnapshot>(id))
+            .or(state_key::<RestoreJob>(id))
+            .is_some()
+    };
+
+    !changes.services.is_empty()
+        || !changes.nodes.is_empty()
+        || !changes.resources.keys().all(is_of_record)
+}
+
+fn can_affect_schedule(changes: &Changes) -> bool {
     changes.resources.keys().any(|id| {
         state_key::<BackupSettings>(id).is_some()
             || state_key::<BackupSet>(id).is_some()

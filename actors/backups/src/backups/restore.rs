@@ -46,7 +46,7 @@ pub(super) async fn take_step(
     };
 
     let planned = job.steps[position].clone();
-    let group = planned.group.clone().unwrap_or_default();
+    let group = jobs::group_of(&job, &planned);
     let label = group.label();
     let request = RestoreGroupRequest {
         node_id: planned.node_id.clone(),

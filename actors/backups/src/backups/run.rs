@@ -20,7 +20,7 @@ use super::{
         plan::{BackupPlan, PlannedDump, STATE_KEY, data_key, data_label},
         records::{self, Attempt},
         refused, retention,
-        schedule::{DueRun, Occasion},
+        schedule::{self, DueRun, Occasion},
     },
     traits::{Repository, SavedFile},
 };
@@ -171,7 +171,7 @@ impl Run {
 
     /// Saves each part with a due item. The dumps come first, because the data may need a stop.
     async fn save_items(&self, access: &Result<(), Error>) -> Result<(), Error> {
-        let plan = BackupPlan::of(&self.context.store.view(), &self.settings);
+        let plan = self.context.plan();
         let planned = plan.sets.get(&self.due.repository);
 
         let dumps = planned.iter().flat_map(|set| &set.dumps).map(Part::Dump);
@@ -185,7 +185,10 @@ impl Run {
                 continue;
             };
 
-            let mut attempt = Attempt { keys, began_at: self.context.now(), ..Default::default() };
+            let began_at = self.context.now();
+            let occasion = self.occasion_of(&part, occasion, began_at);
+            let is_of_night = occasion == Occasion::Night;
+            let mut attempt = Attempt { keys, began_at, is_of_night, ..Default::default() };
             let progress = Arc::new(SnapshotProgress::default());
             let saving = async {
                 access.clone()?;
@@ -205,14 +208,25 @@ impl Run {
         }
 
         // An item that has just left the plan must not be due again at once.
-        if unplanned.is_empty() { Ok(()) } else { self.context.update_sets().await }
+        if unplanned.is_empty() {
+            return Ok(());
+        }
+        self.context.forget_plan();
+        self.context.update_sets().await
+    }
+
+    /// The earlier parts of a run may have taken until the day, when no task may stop unasked.
+    fn occasion_of(&self, part: &Part<'_>, planned: Occasion, now: i64) -> Occasion {
+        let may_stop = self.due.request.is_some() || schedule::is_night(&self.policy, now);
+        if matches!(part, Part::Data(_)) && !may_stop { Occasion::Interval } else { planned }
     }
 
     async fn record(&self, attempt: Attempt) -> Result<(), Error> {
         let repository = &self.due.repository;
         let items = attempt.keys.join(" ");
-        if let Some(error) = &attempt.failure {
-            tracing::warn!(repository, items, error, "backup failed");
+        if attempt.failure.is_some() {
+            // The cause can quote the output of a dump, which may have a password.
+            tracing::warn!(repository, items, "backup failed, see `swarmctl backup ls`");
         } else if let Some(snapshot) = &attempt.snapshot {
             tracing::info!(repository, items, snapshot = snapshot.id, "backup stored");
         }

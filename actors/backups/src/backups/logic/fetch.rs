@@ -7,8 +7,8 @@ use actors_state::store::View;
 use protocol::{
     project_path::FILE_NAME,
     swarm::{
-        BackupSet, BackupSnapshot, FetchBackupFileRequest, SavedVolume, SnapshotItem, backup_item,
-        backup_set::Kind,
+        BackupSet, BackupSnapshot, FetchBackupFileRequest, SavedGroup, SavedVolume, SnapshotItem,
+        backup_item, backup_set::Kind,
     },
 };
 
@@ -29,49 +29,94 @@ pub fn find(view: &View, request: &FetchBackupFileRequest) -> Result<Option<Snap
         return Err(Error::InvalidArgument("name the file without `..`".to_owned()));
     }
 
-    let is_searched = |set: &BackupSet| {
-        request.project.is_empty() || (set.kind() == Kind::Project && set.name == request.project)
-    };
+    // The snapshots of a volume are in another set while it is mounted together with a volume of that set.
     let mut found = Vec::new();
-    for set in view.all_states::<BackupSet>().filter(is_searched) {
-        found.extend(find_in_set(view, &set, request).map(|file| (set.label(), file)));
+    for set in view.all_states::<BackupSet>() {
+        found.extend(find_in_set(view, &set, request));
     }
+    found.sort_by_key(|one| -one.file.taken_at);
 
-    if let [(first, _), (second, _), ..] = found.as_slice() {
-        let name = &request.name;
+    let mut found = found.into_iter();
+    let Some(newest) = found.next() else { return Ok(None) };
+    if let Some(other) = found.find(|other| other.volume != newest.volume || other.volume.is_none())
+    {
         return Err(Error::InvalidArgument(format!(
-            "both {first} and {second} have {name}: name the project with -p"
+            "both {} and {} have {}: name the project with -p",
+            newest.set_label, other.set_label, request.name
         )));
     }
-    Ok(found.pop().map(|(_, file)| file))
+    Ok(Some(newest.file))
+}
+
+/// The last snapshot of one set that fits a request.
+struct Candidate {
+    file: SnapshotFile,
+    /// The name of its volume; `None` for a dump.
+    volume: Option<String>,
+    set_label: String,
 }
 
 fn find_in_set(
     view: &View,
     set: &BackupSet,
     request: &FetchBackupFileRequest,
-) -> Option<SnapshotFile> {
+) -> Option<Candidate> {
     let repository = set.repository();
     let mut snapshots = snapshots_of(view, &repository);
     snapshots.retain(|snapshot| request.at == 0 || snapshot.taken_at <= request.at);
 
-    snapshots.into_iter().find_map(|snapshot| {
-        let path = path_in(&snapshot, &request.name, &set.name)?;
-        let BackupSnapshot { id: snapshot_id, taken_at, .. } = snapshot;
-        Some(SnapshotFile { repository: repository.clone(), snapshot_id, path, taken_at })
+    snapshots.iter().find_map(|snapshot| {
+        let (path, volume) = match &snapshot.group {
+            Some(group) => path_of_data(snapshot, group, set, request)
+                .map(|(path, name)| (path, Some(name)))?,
+            None => (path_of_dump(snapshot, set, request)?, None),
+        };
+
+        let BackupSnapshot { id, taken_at, .. } = snapshot;
+        let file = SnapshotFile {
+            repository: repository.clone(),
+            snapshot_id: id.clone(),
+            path,
+            taken_at: *taken_at,
+        };
+        Some(Candidate { file, volume, set_label: set.label() })
     })
 }
 
-fn path_in(snapshot: &BackupSnapshot, name: &str, project: &str) -> Option<String> {
-    let Some(group) = &snapshot.group else {
-        let is_meant =
-            |item: &&SnapshotItem| item.kind() == backup_item::Kind::Dump && item.label == name;
-        return snapshot.items.iter().find(is_meant).map(|item| item.path.clone());
-    };
+fn is_searched(set: &BackupSet, request: &FetchBackupFileRequest) -> bool {
+    request.project.is_empty() || (set.kind() == Kind::Project && set.name == request.project)
+}
 
-    snapshot.items.iter().zip(&group.volumes).find_map(|(item, volume)| {
-        let inner = path_in_volume(name, volume, &item.label, project)?;
-        Some(Path::new(&item.path).join(inner).display().to_string())
+fn path_of_dump(
+    snapshot: &BackupSnapshot,
+    set: &BackupSet,
+    request: &FetchBackupFileRequest,
+) -> Option<String> {
+    let is_meant =
+        |item: &&SnapshotItem| item.kind() == backup_item::Kind::Dump && item.label == request.name;
+
+    let dump = snapshot.items.iter().find(is_meant).filter(|_| is_searched(set, request))?;
+    Some(dump.path.clone())
+}
+
+/// Returns the path of the named file, and the name of its volume.
+fn path_of_data(
+    snapshot: &BackupSnapshot,
+    group: &SavedGroup,
+    set: &BackupSet,
+    request: &FetchBackupFileRequest,
+) -> Option<(String, String)> {
+    let project = if request.project.is_empty() { &set.name } else { &request.project };
+    let is_of_project = |volume: &SavedVolume| short_name(&volume.name, project) != volume.name;
+
+    let mut volumes = snapshot.items.iter().zip(&group.volumes);
+    volumes.find_map(|(item, volume)| {
+        if !is_searched(set, request) && !is_of_project(volume) {
+            return None;
+        }
+
+        let inner = path_in_volume(&request.name, volume, &item.label, project)?;
+        Some((Path::new(&item.path).join(inner).display().to_string(), volume.name.clone()))
     })
 }
 

@@ -114,3 +114,14 @@ pub fn preferred_node(job: &RestoreJob, step: &RestoreStep) -> String {
         .map(|other| other.node_id.clone())
         .unwrap_or_default()
 }
+
+/// Returns the group of a step, with the names of the paths of projects in the whole job.
+pub fn group_of(job: &RestoreJob, step: &RestoreStep) -> SavedGroup {
+    let volumes = job.steps.iter().flat_map(|step| &step.group).flat_map(|group| &group.volumes);
+    let paths = volumes.filter(|volume| volume.project_path().is_some());
+
+    SavedGroup {
+        paths_of_backup: paths.map(|volume| volume.name.clone()).collect(),
+        ..step.group.clone().unwrap_or_default()
+    }
+}

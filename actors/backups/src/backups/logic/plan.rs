@@ -1,6 +1,9 @@
 //! Sorts the data and the dumps of a cluster into sets.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use actors_local_volumes::local_volumes::DataInventory;
 use actors_state::store::View;
@@ -28,6 +31,14 @@ pub struct BackupPlan {
     /// By the names of their repositories.
     pub sets: BTreeMap<String, PlannedSet>,
     pub uses: PlaceUses,
+    pub unsaved: Vec<UnsavedPlace>,
+}
+
+/// Data that no backup includes, or that the user saves in another way.
+pub struct UnsavedPlace {
+    /// For people.
+    pub description: String,
+    pub node_ids: BTreeSet<String>,
 }
 
 /// To whom some data belongs.
@@ -66,24 +77,33 @@ impl BackupPlan {
             |source: &str| saved_elsewhere.iter().any(|saved| Path::new(source).starts_with(saved));
 
         let owners = VolumeOwners::new(view, &uses);
-        let mut plan = Self { sets: BTreeMap::new(), uses };
+        let mut plan = Self { sets: BTreeMap::new(), uses, unsaved: Vec::new() };
         plan.set_of(Owner { kind: Kind::Cluster, name: String::new() });
 
         for mut group in groups {
-            group.volumes.retain(|volume| {
-                !is_saved_elsewhere(volume.project_path().map_or(&volume.name, |path| &path.path))
-            });
+            let left_out =
+                group.volumes.extract_if(.., |volume| is_saved_elsewhere(source_of(volume)));
+            plan.unsaved.extend(left_out.map(|volume| UnsavedPlace {
+                description: format!("{}, which is saved elsewhere", source_of(&volume)),
+                node_ids: [group.node_id.clone()].into(),
+            }));
+
             if let Some(owner) = owners.of_group(&group) {
                 plan.set_of(owner).groups.push(group);
             }
         }
 
-        for (service, omission) in unsaved {
-            if !omission.is_dispensable && !is_saved_elsewhere(&omission.source) {
+        for (service, omission) in
+            unsaved.into_iter().filter(|(_, omission)| !omission.is_dispensable)
+        {
+            let node_ids =
+                view.tasks_of_service(&service.id).map(|task| task.node_id.to_string()).collect();
+            plan.unsaved.push(UnsavedPlace { description: omission.message.clone(), node_ids });
+
+            if !is_saved_elsewhere(&omission.source) {
                 let listed = &mut plan.set_of(Owner::of_service(&service)).unsaved;
-                if listed.len() < UNSAVED_MAX {
-                    listed.push(omission.message);
-                }
+                listed.push(omission.message);
+                listed.truncate(UNSAVED_MAX);
             }
         }
 
@@ -247,6 +267,20 @@ pub fn data_key(volume: &SavedVolume) -> String {
     // The main copy has the empty user, which sorts first.
     let first_user = volume.users.iter().min().map_or("", String::as_str);
     format!("data/{}/{first_user}", volume.name)
+}
+
+/// Returns the name of a volume, or the absolute path of a folder.
+fn source_of(volume: &SavedVolume) -> &str {
+    volume.project_path().map_or(&volume.name, |path| &path.path)
+}
+
+/// Returns what a volume or folder keeps for its whole life, so that one which was deleted and created again has another.
+/// A single file has none, because programs replace it.
+pub fn lineage_of(volume: &SavedVolume) -> Option<&str> {
+    match volume.project_path() {
+        Some(path) => (!path.is_file).then_some(&path.identity),
+        None => Some(&volume.copy.as_ref()?.identity.as_ref()?.id),
+    }
 }
 
 /// Returns what users call a volume or folder.

@@ -3,11 +3,14 @@
 use actors_control::control::Error;
 use actors_state::store::{Transaction, View};
 use protocol::{
-    backups::{CLUSTER_REPOSITORY, DAY},
+    backups::CLUSTER_REPOSITORY,
     swarm::{BackupItem, BackupSet, BackupSnapshot, backup_item::Kind},
 };
 
-use super::plan::{BackupPlan, PlannedSet};
+use super::{
+    plan::{BackupPlan, PlannedSet},
+    retention::ENDED_AGE_MIN,
+};
 
 /// The outcome of one attempt to save some items together.
 #[derive(Clone, Debug, Default)]
@@ -15,6 +18,8 @@ pub struct Attempt {
     /// Those of all its items.
     pub keys: Vec<String>,
     pub began_at: i64,
+    /// Whether it could stop tasks, as at night or by hand.
+    pub is_of_night: bool,
     /// It has all items apart from the omitted ones.
     pub snapshot: Option<BackupSnapshot>,
     /// The ID of a snapshot that lacks files, or that the leader could not find.
@@ -120,10 +125,18 @@ fn updated(view: &View, listing: &BackupSet, now: i64) -> Option<BackupSet> {
     };
     let items = Vec::from_iter(listing.items.iter().map(with_history));
 
+    let is_listed = |key: &String| items.iter().any(|item| item.key == *key);
+    let mut ended_items = stored.ended_items.clone();
+    ended_items.extend(
+        stored.items.iter().filter(|item| item.saved_at > 0).map(|item| (item.key.clone(), now)),
+    );
+    ended_items.retain(|key, ended_at| !is_listed(key) && now - *ended_at < ENDED_AGE_MIN);
+
     let has_content = !items.is_empty() || !listing.unsaved.is_empty();
     let has_stored_data = !stored.expired_ids.is_empty() || has_snapshots(view, &repository);
     (has_content || has_stored_data).then(|| BackupSet {
         items,
+        ended_items,
         unsaved: listing.unsaved.clone(),
         ..stored
     })
@@ -161,6 +174,10 @@ impl Attempt {
         }
 
         if let Some(failure) = &self.failure {
+            // No snapshot of it was due, and none would end the failure before the night.
+            if item.is_nightly() && !self.is_of_night {
+                return;
+            }
             item.failure.clone_from(failure);
             item.omission.clear();
             return;
@@ -183,10 +200,6 @@ impl Attempt {
         if let Some(snapshot) = &self.snapshot {
             item.saved_at = snapshot.taken_at;
             item.paused_milliseconds = self.paused_milliseconds;
-        }
-
-        // An obstacle by day leaves the failure of the last night as it is.
-        if self.began_at - item.saved_at < DAY {
             item.failure.clear();
         }
     }

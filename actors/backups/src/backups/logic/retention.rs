@@ -8,8 +8,13 @@ use protocol::{
     swarm::{BackupPolicy, BackupRetention, BackupSet, BackupSnapshot},
 };
 
+use super::plan::lineage_of;
+
 /// The shortest time for which the data of a removed volume or project is kept.
-const ENDED_AGE_MIN: i64 = 7 * DAY;
+pub(super) const ENDED_AGE_MIN: i64 = 7 * DAY;
+
+/// How many earlier volumes of the same name keep their last snapshots.
+const PREDECESSORS_MAX: usize = 3;
 
 /// A rule that keeps the last snapshot in each of so many periods.
 struct PeriodRule {
@@ -43,16 +48,35 @@ pub fn expired(
     let has_failure = set.failed_items().next().is_some();
     let mut kept = BTreeSet::new();
     for (key, of_item) in by_item {
-        let has_ended = set.items.iter().all(|item| item.key != key);
-        let is_too_old = of_item.iter().all(|one| now - one.taken_at > horizon(&retention));
+        let is_young = |snapshot: &&BackupSnapshot| now - snapshot.taken_at <= horizon(&retention);
+        let is_present =
+            set.items.iter().any(|item| item.key == key) || set.ended_items.contains_key(key);
 
-        if !has_ended || !is_too_old || has_failure {
+        if is_present || has_failure || of_item.iter().any(is_young) {
             kept.extend(kept_by_rules(&of_item, policy));
         }
+        let of_predecessors = last_of_predecessors(key, &of_item).into_iter().filter(is_young);
+        kept.extend(of_predecessors.map(|snapshot| snapshot.id.as_str()));
     }
 
     let ids = snapshots.iter().map(|snapshot| snapshot.id.as_str());
     ids.filter(|id| !kept.contains(id)).map(str::to_owned).collect()
+}
+
+/// Returns the last snapshot of each volume that an item has had before its present one, the newest first. After an accidental
+/// `down -v` and `up`, the snapshots of the empty volume must not displace it.
+pub(super) fn last_of_predecessors<'s>(
+    key: &str,
+    of_item: &[&'s BackupSnapshot],
+) -> Vec<&'s BackupSnapshot> {
+    let lineage = |snapshot: &'s BackupSnapshot| {
+        let position = snapshot.items.iter().position(|item| item.key == key)?;
+        lineage_of(snapshot.group.as_ref()?.volumes.get(position)?)
+    };
+
+    let changes =
+        of_item.array_windows().filter(|[later, earlier]| lineage(later) != lineage(earlier));
+    changes.map(|[_, earlier]| *earlier).take(PREDECESSORS_MAX).collect()
 }
 
 /// Returns how far back the rules reach.

@@ -82,19 +82,23 @@ pub fn due_runs(
     let due = sets.iter().filter_map(|set| moment.due_run(set));
     let mut runs = Vec::from_iter(due.take(RUNS_MAX.saturating_sub(running_count)));
 
-    let Some(state) = state.filter(|_| !running.contains(CLUSTER_REPOSITORY)) else { return runs };
-    let is_last = runs.is_empty() && running_count == 0 && !is_any_requested;
-    let has_waited =
-        state.items.iter().all(|item| moment.has_passed(last_turn(item), STATE_DELAY_MAX));
+    if let Some(state) = state.filter(|_| !running.contains(CLUSTER_REPOSITORY)) {
+        let are_others_busy = !runs.is_empty() || running_count > 0 || is_any_requested;
+        let mut run =
+            moment.due_run(&state).filter(|_| !are_others_busy || moment.has_waited(&state));
 
-    if let Some(mut run) = moment.due_run(&state).filter(|_| is_last || has_waited) {
         // A client that waits for the state needs one that lists its snapshots.
-        if is_any_requested {
+        if is_any_requested && let Some(run) = &mut run {
             run.request = None;
         }
-        runs.push(run);
+        runs.extend(run);
     }
     runs
+}
+
+/// Whether a backup may begin to stop tasks without being asked.
+pub fn is_night(policy: &BackupPolicy, now: i64) -> bool {
+    now < policy.last_night(now) + NIGHT_LENGTH
 }
 
 fn is_requested(set: &BackupSet) -> bool {
@@ -114,6 +118,11 @@ impl Moment {
     /// Whether something has happened since the last nightly time.
     fn is_tonight(&self, time: i64) -> bool {
         (self.last_night..=self.now).contains(&time)
+    }
+
+    /// Whether the state of the cluster has waited long enough for the runs of other sets.
+    fn has_waited(&self, state: &BackupSet) -> bool {
+        state.items.iter().all(|item| self.has_passed(last_turn(item), STATE_DELAY_MAX))
     }
 
     fn due_run(&self, set: &BackupSet) -> Option<DueRun> {
@@ -148,8 +157,9 @@ impl Moment {
     fn is_interval_over(&self, item: &BackupItem) -> bool {
         let interval = self.policy.interval().max(1);
         let is_new = item.attempted_at == 0;
-        let is_early_turn_due = (is_new || !item.failure.is_empty())
-            && self.has_passed(last_turn(item), self.early_delay());
+        let has_failed = !item.failure.is_empty() && !item.is_nightly();
+        let is_early_turn_due =
+            (is_new || has_failed) && self.has_passed(last_turn(item), self.early_delay());
 
         is_early_turn_due || (!is_new && self.now / interval != item.attempted_at / interval)
     }
@@ -166,7 +176,7 @@ impl Moment {
 
     /// Tasks are stopped at most once in a night, and never by day.
     fn is_stop_due(&self, item: &BackupItem) -> bool {
-        let is_night = self.now < self.last_night + NIGHT_LENGTH;
+        let is_night = is_night(&self.policy, self.now);
         let is_done = self.is_tonight(item.saved_at) || self.is_tonight(item.interrupted_at);
         let may_try = !self.is_tonight(item.attempted_at)
             || self.has_passed(item.attempted_at, self.early_delay());

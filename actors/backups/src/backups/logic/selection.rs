@@ -8,7 +8,7 @@ use protocol::swarm::{
     VolumeCatalog,
 };
 
-use super::records::snapshots_of;
+use super::{records::snapshots_of, retention::last_of_predecessors};
 
 /// The snapshots with data up to some time, the newest first.
 pub(super) struct History(Vec<RecordedSnapshot>);
@@ -55,14 +55,21 @@ impl History {
         last.map_or(&[], |one| &one.snapshot.keys_of_set)
     }
 
-    /// Returns the volumes with a key in its last snapshot, in one repository or in any. Processes and containers can each
-    /// have a volume with the key.
-    pub(super) fn last_of(&self, key: &str, repository: Option<&str>) -> Vec<Choice> {
-        let searched =
-            self.0.iter().filter(|one| repository.is_none_or(|name| one.repository == name));
-        let mut choices = searched.map(|one| one.choices(key));
+    /// Returns the volumes with a key in the last snapshot that has a wanted one. Processes and containers can each have a
+    /// volume with the key.
+    pub(super) fn last_of(&self, key: &str, is_wanted: impl Fn(&Choice) -> bool) -> Vec<Choice> {
+        let mut choices = self.0.iter().map(|one| one.choices(key));
 
-        choices.find(|found| !found.is_empty()).unwrap_or_default()
+        choices.find(|found| found.iter().any(&is_wanted)).unwrap_or_default()
+    }
+
+    /// Returns the time of the last snapshot of the volume that has had a key before the present one.
+    pub(super) fn end_of_predecessor(&self, key: &str) -> Option<i64> {
+        let snapshots = self.0.iter().map(|one| &one.snapshot);
+        let of_item =
+            Vec::from_iter(snapshots.filter(|one| one.items.iter().any(|item| item.key == key)));
+
+        last_of_predecessors(key, &of_item).first().map(|snapshot| snapshot.taken_at)
     }
 }
 

@@ -40,3 +40,13 @@ fn name_must_match_whole_parts_and_stay_in_its_volume() {
     assert_eq!(find(&tx, &request("shop", "database/a", 0)), Ok(None));
     assert!(find(&tx, &request("shop", "data/../other", 0)).is_err());
 }
+
+#[test]
+fn file_comes_from_the_set_that_has_its_newest_snapshot() {
+    let tx = super::restore_plan::cluster_with_changed_owner();
+
+    for project in ["", "shop"] {
+        let file = find(&tx, &request(project, "shop_data/a", 0)).unwrap().unwrap();
+        assert_eq!(file.taken_at, 200);
+    }
+}

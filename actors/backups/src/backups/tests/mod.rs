@@ -14,8 +14,8 @@ use protocol::{
     backups::{DAY, HOUR},
     objects::{Node, Service},
     swarm::{
-        BackupSet, BackupSettings, BackupSnapshot, ComposeService, LocalVolume, SavedGroup,
-        SavedVolume, SnapshotItem, VolumeBinding,
+        BackupSet, BackupSettings, BackupSnapshot, ComposeService, CopyIdentity, LocalVolume,
+        SavedGroup, SavedVolume, SnapshotItem, VolumeBinding,
     },
     wire::{self, mount, node_status::State, service_spec::Mode, task_spec::Runtime},
 };
@@ -161,4 +161,14 @@ fn snapshot_of(plan: &BackupPlan, group: &SavedGroup, now: i64) -> BackupSnapsho
         uses: plan.uses_around(group),
         ..Default::default()
     }
+}
+
+/// Gives the only volume of a snapshot an identity.
+fn with_lineage(mut snapshot: BackupSnapshot, lineage: &str) -> BackupSnapshot {
+    let identity = Some(CopyIdentity { id: lineage.into(), ..Default::default() });
+    let volumes = &mut snapshot.group.get_or_insert_default().volumes;
+
+    volumes.resize(1, SavedVolume::default());
+    volumes[0].copy.get_or_insert_default().identity = identity;
+    snapshot
 }

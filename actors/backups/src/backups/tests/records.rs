@@ -61,9 +61,9 @@ fn failure_keeps_the_time_of_the_last_snapshot_and_a_success_ends_it() {
 #[test]
 fn obstacle_by_day_hides_no_failure_of_the_night() {
     let mut tx = saved_shop();
-    let failed = Attempt { failure: Some("no space".into()), ..attempt_at(NOON + DAY) };
+    let failed = Attempt { failure: Some("no space".into()), ..attempt_at(NOON + 16 * HOUR) };
     let prevented =
-        Attempt { obstacle: Some("it is a process".into()), ..attempt_at(NOON + DAY + HOUR) };
+        Attempt { obstacle: Some("it is a process".into()), ..attempt_at(NOON + 17 * HOUR) };
 
     record_attempt(&mut tx, SHOP, &failed).unwrap();
     record_attempt(&mut tx, SHOP, &prevented).unwrap();
@@ -100,6 +100,7 @@ fn set_of_a_removed_project_stays_until_its_snapshots_are_deleted() {
     remove_shop(&mut tx);
     update_sets(&mut tx, NOON + HOUR);
     assert_eq!(stored_set(&tx, SHOP).items, []);
+    assert_eq!(stored_set(&tx, SHOP).ended_items[KEY], NOON + HOUR);
 
     expire(&mut tx, SHOP, &[format!("shop_data@{NOON}")]).unwrap();
     update_sets(&mut tx, NOON + HOUR);
@@ -108,4 +109,18 @@ fn set_of_a_removed_project_stays_until_its_snapshots_are_deleted() {
     tx.put_state(SHOP, &cleaned).unwrap();
     update_sets(&mut tx, NOON + HOUR);
     assert_eq!(tx.state::<BackupSet>(SHOP), None);
+}
+
+#[test]
+fn nightly_item_cannot_fail_by_day() {
+    let mut tx = saved_shop();
+    let prevented = Attempt { obstacle: Some("it is a process".into()), ..attempt_at(NOON + HOUR) };
+    let failed = Attempt { failure: Some("no answer".into()), ..attempt_at(NOON + 2 * HOUR) };
+    record_attempt(&mut tx, SHOP, &prevented).unwrap();
+
+    record_attempt(&mut tx, SHOP, &failed).unwrap();
+    assert_eq!(stored_set(&tx, SHOP).failed_items().count(), 0);
+
+    record_attempt(&mut tx, SHOP, &Attempt { is_of_night: true, ..failed }).unwrap();
+    assert_eq!(stored_set(&tx, SHOP).failed_items().count(), 1);
 }

@@ -1,7 +1,10 @@
 //! Which snapshot goes into which place.
 
+use std::sync::Arc;
+
 use actors_control::control::Error;
 use protocol::swarm::{PlannedRestore, RestoreRequest, RestoredServices, restore_request::Scope};
+use protocol::{image_volume::VolumeOwner, objects::Kind, swarm::BackupPolicy};
 
 use super::*;
 use crate::backups::logic::restore_plan;
@@ -231,4 +234,130 @@ fn all_members_are_restored_after_the_loss_of_all_servers() {
     let planned = plan(&saved_group(), Scope::AllLostData(true), 0).unwrap();
 
     assert_eq!(fills(&planned), ["kv_first@100 > kv_first", "kv_second@100 > kv_second"]);
+}
+
+#[test]
+fn member_waits_for_another_whose_node_is_only_down() {
+    let mut tx = saved_group();
+    take_down(&mut tx, "a");
+    take_down(&mut tx, "b");
+
+    let planned = plan(&tx, Scope::LostNodeId("a".into()), 0).unwrap();
+
+    assert_eq!((planned.steps, planned.notices), (Vec::new(), Vec::new()));
+    assert!(planned.refusals[0].contains("swarmctl node rm --force b"), "{:?}", planned.refusals);
+}
+
+#[test]
+fn old_volume_of_an_image_on_a_lost_node_leaves_its_successor_alone() {
+    let volume_of =
+        |service_id: &str| VolumeOwner { service: "db", service_id, slot: 1 }.volume_at("/0");
+    let old = volume_of(&"1".repeat(25));
+    let mut tx = cluster();
+    tx.put_state(&format!("{old}/"), &VolumeBinding { node_id: "a".into(), ..Default::default() })
+        .unwrap();
+    add_service(&mut tx, "db", "b", &[&volume_of(&"2".repeat(25))]);
+    save_all(&mut tx, 100);
+    take_down(&mut tx, "a");
+
+    let planned = plan(&tx, Scope::LostNodeId("a".into()), 0).unwrap();
+
+    assert_eq!(fills(&planned), [format!("{old}@100 > {old}")]);
+}
+
+#[test]
+fn lost_data_that_is_saved_elsewhere_is_named() {
+    let mut tx = saved_cluster();
+    take_down(&mut tx, "a");
+    let policy =
+        BackupPolicy { saved_elsewhere: vec!["blog_data".into()], ..BackupPolicy::standard() };
+    let settings = BackupSettings { policy: Some(policy), ..Default::default() };
+    let request =
+        RestoreRequest { scope: Some(Scope::LostNodeId("a".into())), ..Default::default() };
+
+    let planned = restore_plan::plan(&tx, &settings, &request).unwrap();
+
+    assert_eq!(planned.notices, ["no backup has blog_data, which is saved elsewhere"]);
+}
+
+#[test]
+fn copy_of_a_replica_that_the_other_project_lacks_is_left_out() {
+    let mut tx = cluster();
+    add_service(&mut tx, "shop_db", "a", &["shop_data"]);
+    tx.put_state(
+        "shop_data/shop_db.2",
+        &VolumeBinding { node_id: "b".into(), ..Default::default() },
+    )
+    .unwrap();
+    add_service(&mut tx, "staging_db", "b", &["staging_pg"]);
+    save_nodes(&mut tx, &["a"], 100);
+    save_nodes(&mut tx, &["b"], 200);
+
+    assert_eq!(fills(&plan(&tx, from_shop(), 0).unwrap()), ["shop_data@100 > staging_pg"]);
+}
+
+/// Returns a cluster in which `admin` has begun to mount the volume of `shop`, and has taken its later snapshots.
+pub(super) fn cluster_with_changed_owner() -> Transaction {
+    let mut tx = cluster();
+    add_service(&mut tx, "shop_db", "a", &["shop_data"]);
+    save_all(&mut tx, 100);
+    add_service(&mut tx, "admin_tool", "a", &["admin_files", "shop_data"]);
+    save_all(&mut tx, 200);
+    tx
+}
+
+#[test]
+fn data_that_another_set_has_taken_gets_its_newest_snapshot() {
+    let planned =
+        plan(&cluster_with_changed_owner(), Scope::Services(services("shop", &[])), 0).unwrap();
+
+    assert_eq!(fills(&planned), ["shop_data@200 > shop_data"]);
+}
+
+#[test]
+fn volume_that_only_another_project_writes_now_is_not_replaced() {
+    let mut tx = cluster();
+    add_service(&mut tx, "old_db", "a", &["data"]);
+    save_all(&mut tx, 100);
+    tx.remove(Kind::Service, &"old_db".into()).unwrap();
+    add_service(&mut tx, "new_db", "a", &["data"]);
+
+    let planned = plan(&tx, Scope::Services(services("old", &[])), 0).unwrap();
+
+    assert_eq!(planned.steps, []);
+    assert!(planned.refusals[0].contains("new_db"), "{:?}", planned.refusals);
+}
+
+#[test]
+fn external_volume_that_a_project_only_reads_is_not_replaced() {
+    let mut tx = cluster();
+    add_service(&mut tx, "shop_web", "a", &["certs", "shop_maps", "shop_files"]);
+    let mut web = Service::clone(tx.service_named("shop_web").unwrap());
+    let Some(Runtime::Container(container)) =
+        &mut Arc::make_mut(&mut web.spec).task.as_mut().unwrap().runtime
+    else {
+        unreachable!("it has a container")
+    };
+    container.mounts[..2].iter_mut().for_each(|mount| mount.readonly = true);
+    tx.update(web).unwrap();
+    save_all(&mut tx, 100);
+
+    let mut filled = fills(&plan(&tx, Scope::Services(services("shop", &[])), 0).unwrap());
+    filled.sort();
+
+    assert_eq!(filled, ["shop_files@100 > shop_files", "shop_maps@100 > shop_maps"]);
+}
+
+#[test]
+fn restore_of_a_recreated_volume_names_the_time_of_its_earlier_data() {
+    let mut tx = saved_cluster();
+    for (time, lineage) in [(100, "first"), (200, "second")] {
+        let key = format!("{SHOP}/shop_data@{time}");
+        let snapshot = with_lineage(tx.state(&key).unwrap(), lineage);
+        tx.put_state(&key, &snapshot).unwrap();
+    }
+
+    let planned = plan(&tx, Scope::Services(services("shop", &["db"])), 0).unwrap();
+
+    assert!(planned.notices[0].contains("--at 1970-01-01T00:00:00Z"), "{:?}", planned.notices);
 }

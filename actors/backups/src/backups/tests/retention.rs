@@ -75,3 +75,23 @@ fn nothing_expires_if_all_is_to_be_kept() {
 
     assert_eq!(kept(&BackupSet::default(), &snapshots("", 1000..1100), &policy).len(), 100);
 }
+
+#[test]
+fn old_snapshots_stay_for_a_week_after_their_item_has_ended() {
+    let set = BackupSet { ended_items: [(String::new(), NOON)].into(), ..Default::default() };
+
+    assert_eq!(kept(&set, &snapshots("", [1000]), &BackupPolicy::standard()), ["1000"]);
+}
+
+#[test]
+fn last_snapshot_of_a_deleted_volume_is_not_displaced_by_those_of_its_empty_successor() {
+    let lineage = |snapshot: BackupSnapshot| {
+        let is_new = NOON - snapshot.taken_at < 20 * HOUR;
+        with_lineage(snapshot, if is_new { "second" } else { "first" })
+    };
+    let hourly = Vec::from_iter(snapshots("", 0..30).into_iter().map(lineage));
+
+    let kept = kept(&set_with(""), &hourly, &BackupPolicy::standard());
+
+    assert!(kept.ends_with(&["13".into(), "20".into()]), "{kept:?}");
+}

@@ -106,7 +106,7 @@ fn failed_night_is_repeated_only_if_it_has_stopped_nothing() {
     let after_stop = BackupItem { interrupted_at: NIGHT, ..failed.clone() };
 
     assert_eq!(occasion(failed, NIGHT + 10 * MINUTE), Some(Occasion::Night));
-    assert_eq!(occasion(after_stop, NIGHT + 10 * MINUTE), Some(Occasion::Interval));
+    assert_eq!(occasion(after_stop, NIGHT + HOUR), Some(Occasion::Interval));
 }
 
 #[test]
@@ -188,4 +188,11 @@ fn repository_is_cleaned_once_a_night() {
     assert!(!cleans(NIGHT - DAY, NIGHT - MINUTE));
     assert!(cleans(NIGHT - DAY, NIGHT));
     assert!(!cleans(NIGHT, NIGHT + 20 * HOUR));
+}
+
+#[test]
+fn failed_night_causes_no_extra_pauses_by_day() {
+    let failed = BackupItem { failure: "no space".into(), ..nightly(saved_at(NOON)) };
+
+    assert_eq!(occasion(failed, NOON + 10 * MINUTE), None);
 }

@@ -278,13 +278,21 @@ impl GroupSnapshot<'_> {
         }
         report.defect = shortened(&report.defect).to_owned();
 
-        let view = self.calls.store.view();
         let entry = |(position, (copy, bytes)): (usize, (&LocalVolume, &u64))| SavedVolume {
+            name: copy.name.clone(),
+            users: self.users_before_upload(&copy.name),
+            copy: Some(copy.clone()),
             archive_bytes: *bytes,
-            ..catalog::entry(&view, copy, format!("{:.16}-{position}", report.id))
+            archive_id: format!("{:.16}-{position}", report.id),
         };
         let volumes = self.copies.iter().zip(&report.bytes).enumerate().map(entry).collect();
         Ok(StoredSnapshot { report, volumes, pause })
+    }
+
+    /// Nothing holds a volume during its upload, so its users may have moved by now. They tell the copies of replicas apart.
+    fn users_before_upload(&self, volume: &str) -> Vec<String> {
+        let planned = self.request.group.volumes.iter().find(|planned| planned.name == volume);
+        planned.map(|planned| planned.users.clone()).unwrap_or_default()
     }
 
     fn node_error(&self, cause: &str) -> Error {

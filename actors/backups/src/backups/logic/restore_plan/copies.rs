@@ -2,7 +2,7 @@
 
 use protocol::{
     restore_plan::{PlaceAddress, address},
-    swarm::{PlaceUse, PlaceUses, VolumeCatalog},
+    swarm::{PlaceUse, PlaceUses, SavedVolume, VolumeCatalog},
 };
 
 use super::Planner;
@@ -21,12 +21,29 @@ impl Planner<'_> {
             self.present.uses.uses.iter().cloned().partition(is_own);
         let uses = PlaceUses { uses: own_uses, ..self.present.uses.clone() };
 
+        // Replicas can have separate copies of a volume with one name.
+        let has_present_copy = |saved: &SavedVolume, place: &str| {
+            let mut present = self.present.groups().flat_map(|group| &group.volumes);
+            let is_main = saved.users.iter().any(String::is_empty);
+            let shares_user =
+                |one: &SavedVolume| one.users.iter().any(|user| saved.users.contains(user));
+
+            is_main
+                || present.any(|one| {
+                    one.name == place && shares_user(one) && !one.users.iter().any(String::is_empty)
+                })
+        };
+
         let saved = catalog_of(&choices);
         choices.retain(|choice| {
             let Choice { volume, source: from, .. } = choice;
             let label = &from.label;
 
             match address(&volume.name, &saved, &uses) {
+                PlaceAddress::Mounted(one) if !has_present_copy(volume, &one.place) => {
+                    self.plan.notices.push(format!("{label} of a further replica is left out, because {target} has no such replica"));
+                    false
+                }
                 PlaceAddress::Mounted(one) | PlaceAddress::Rearranged(one) => {
                     let is_shared = one.place == volume.name
                         || foreign_uses.iter().any(|other| other.place == one.place);

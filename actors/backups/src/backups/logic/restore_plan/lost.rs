@@ -10,10 +10,19 @@ use protocol::{
 
 use super::{Planner, no_snapshot};
 use crate::backups::logic::{
-    plan::data_key,
+    plan::{UnsavedPlace, data_key},
     refused,
     selection::{Choice, catalog_of},
 };
+
+/// Why a member of a group is not restored.
+enum OtherMember {
+    /// The service with this name has its data.
+    HasData(String),
+    IsAway {
+        node_id: String,
+    },
+}
 
 impl Planner<'_> {
     /// Plans the restore of all data that is bound to one node, or to any.
@@ -29,8 +38,14 @@ impl Planner<'_> {
 
         let mut choices = Vec::new();
         for group in &lost {
-            match self.surviving_member(group, lost_node) {
-                Some(survivor) => self.plan.notices.push(describe_rejoin(group, &survivor)),
+            match self.other_member(group, lost_node) {
+                Some(OtherMember::HasData(member)) => {
+                    self.plan.notices.push(describe_rejoin(group, &member))
+                }
+                Some(OtherMember::IsAway { node_id }) => {
+                    let refusal = self.describe_wait(group, &node_id);
+                    self.plan.refusals.push(refusal);
+                }
                 None => choices
                     .extend(group.volumes.iter().flat_map(|one| self.choose_lost(one, group))),
             }
@@ -39,18 +54,30 @@ impl Planner<'_> {
             return Err(no_snapshot(lost_node.map_or("the cluster", |id| self.view.node_name(id))));
         }
 
-        // The keys have found the places already, so the uses must not lead anywhere else.
+        self.note_unsaved_data(lost_node);
+
+        // The keys have found the places already, so no use may lead to any other place.
         let saved = VolumeCatalog { uses: None, ..catalog_of(&choices) };
-        let notices = self.plan.notices.len();
-        self.add_steps(&choices, &saved, &self.present_catalog());
-        self.plan.notices.truncate(notices);
+        let mut present = self.present_catalog();
+        if let Some(listed) = &mut present.uses {
+            listed.uses.retain(|one| choices.iter().any(|choice| choice.volume.name == one.place));
+        }
+        self.add_steps(&choices, &saved, &present);
         Ok(())
+    }
+
+    fn note_unsaved_data(&mut self, lost_node: Option<&str>) {
+        let is_lost =
+            |place: &&UnsavedPlace| lost_node.is_none_or(|id| place.node_ids.contains(id));
+
+        let lost = self.present.unsaved.iter().filter(is_lost);
+        self.plan.notices.extend(lost.map(|place| format!("no backup has {}", place.description)));
     }
 
     /// Returns the last snapshot of a volume as if its present node had made it, or notes that it has none.
     fn choose_lost(&mut self, volume: &SavedVolume, home: &SavedGroup) -> Vec<Choice> {
         let key = data_key(volume);
-        let mut choices = self.history.last_of(&key, None);
+        let mut choices = self.history.last_of(&key, |_| true);
         for choice in &mut choices {
             choice.group.node_id.clone_from(&home.node_id);
             choice.group.node_name.clone_from(&home.node_name);
@@ -80,39 +107,47 @@ impl Planner<'_> {
             .filter_map(|one| self.view.service_named(&one.service).map(AsRef::as_ref))
     }
 
-    /// If some data belongs to a member of a group, names another member that still has its own. Older data would then
-    /// contradict what the group has agreed on since.
-    fn surviving_member(&self, data: &SavedGroup, lost_node: Option<&str>) -> Option<String> {
+    /// If some data belongs to a member of a group, looks for another member that may still have its own. Older data would
+    /// then contradict what the group has agreed on since.
+    fn other_member(&self, data: &SavedGroup, lost_node: Option<&str>) -> Option<OtherMember> {
         let group_of = |service: &Service| {
             let project = &service.spec.compose.as_ref()?.project;
             Some((project.clone(), service.spec.group()?.to_owned()))
         };
         let own_group = self.writers_of(data).find_map(group_of)?;
 
+        let mut away = None;
         for other in self.present.groups().filter(|other| other.node_id != data.node_id) {
-            let node = self.view.node(&other.node_id.as_str().into());
-            if node.is_none() {
-                continue;
-            }
+            let Some(node) = self.view.node(&other.node_id.as_str().into()) else { continue };
+            let is_member = |service: &&Service| group_of(service).as_ref() == Some(&own_group);
+            let Some(member) = self.writers_of(other).find(is_member) else { continue };
 
-            let mut members =
-                self.writers_of(other).filter(|one| group_of(one).as_ref() == Some(&own_group));
-            // After the loss of all servers, a node can be ready without its data.
-            let has_data =
-                |member: &&Service| lost_node.is_some() || self.runs_on(member, &other.node_id);
-            if let Some(member) = members.find(has_data) {
-                return Some(member.name().to_owned());
+            // After the loss of all servers, all members are lost unless they run, whatever their nodes do.
+            let is_ready = node.status.state() == State::Ready;
+            if is_ready && (lost_node.is_some() || self.runs_on(member, &other.node_id)) {
+                return Some(OtherMember::HasData(member.name().to_owned()));
+            }
+            if lost_node.is_some() {
+                away = Some(OtherMember::IsAway { node_id: other.node_id.clone() });
             }
         }
-        None
+        away
+    }
+
+    fn describe_wait(&self, data: &SavedGroup, other_node: &str) -> String {
+        let node = self.view.node_name(other_node);
+
+        format!(
+            "{} belongs to a group whose member on {node} may return with newer data: wait for that node, or \
+             if it is lost too, run {} first",
+            data.label(),
+            remedy::remove_node_by_force(node)
+        )
     }
 
     fn runs_on(&self, service: &Service, node: &str) -> bool {
-        let is_ready =
-            self.view.node(&node.into()).is_some_and(|node| node.status.state() == State::Ready);
         let mut tasks = self.view.tasks_of_service(&service.id);
-
-        is_ready && tasks.any(|task| task.node_id.as_str() == node && task.is_running())
+        tasks.any(|task| task.node_id.as_str() == node && task.is_running())
     }
 }
 

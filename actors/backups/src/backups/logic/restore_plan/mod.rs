@@ -83,7 +83,10 @@ impl Planner<'_> {
             let choice = choices.iter().find(|one| one.volume.archive_id == volume.archive_id)?;
             Some(choice.source.clone())
         };
-        for group in addressed.groups {
+        for mut group in addressed.groups {
+            // Each step would otherwise store the names of all paths. `jobs::group_of` adds them again.
+            group.paths_of_backup.clear();
+
             let sources = group.volumes.iter().filter_map(source_of).collect();
             self.plan.steps.push(RestoreStep { group: Some(group), sources, ..Default::default() });
         }

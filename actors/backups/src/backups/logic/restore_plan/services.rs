@@ -3,9 +3,14 @@
 use std::collections::BTreeSet;
 
 use actors_control::control::Error;
+use jiff::Timestamp;
 use protocol::{
+    remedy,
     restore_plan::warn_of_mixed_data,
-    swarm::{PlaceUse, RestoreStep, RestoredServices, SavedGroup, VolumeCatalog, backup_set::Kind},
+    swarm::{
+        PlaceUse, RestoreStep, RestoredServices, SavedGroup, SavedVolume, VolumeCatalog,
+        backup_set::Kind,
+    },
     wire::node_status::State,
 };
 
@@ -48,6 +53,7 @@ impl Planner<'_> {
             ));
         }
 
+        self.refuse_data_of_others(&target.owner);
         self.refuse_data_of_absent_nodes();
         self.keep_data_on_its_nodes();
         self.note_mixed_data();
@@ -90,18 +96,15 @@ impl Planner<'_> {
 
     /// Returns the last snapshots of the wanted data, and notes the data that has none.
     fn choose(&mut self, wanted: &Wanted) -> Result<Vec<Choice>, Error> {
-        let repository = wanted.owner.repository();
-        let mut choices = Vec::new();
-        let mut unsaved_keys = Vec::new();
+        let own_keys = self.history.keys_of_set(&wanted.owner.repository()).to_vec();
+        let written = self.written_volumes(wanted);
 
-        for key in self.history.keys_of_set(&repository) {
-            let last = self.history.last_of(key, Some(&repository));
-            if last.is_empty() {
-                unsaved_keys.push(key.clone());
-            }
-            choices.extend(last.into_iter().filter(|choice| self.is_wanted(choice, wanted)));
-        }
-        choices.extend(self.shared_choices(wanted, &choices));
+        // Another set saves a volume while that is mounted together with one of its own.
+        let keys =
+            BTreeSet::from_iter(own_keys.iter().cloned().chain(written.iter().map(data_key)));
+        let last_of =
+            |key: &String| self.history.last_of(key, |choice| self.is_wanted(choice, wanted));
+        let choices = Vec::from_iter(keys.iter().flat_map(last_of));
 
         for service in &wanted.services {
             let is_its = |one: &PlaceUse| short_name(&one.service, &wanted.owner.name) == service;
@@ -113,15 +116,29 @@ impl Planner<'_> {
             return Err(no_snapshot(&wanted.owner.name));
         }
 
-        let written = self.written_places(wanted);
-        let present = self.present.groups().flat_map(|group| &group.volumes);
-        let lacking = present
-            .filter(|one| written.contains(&one.name) && unsaved_keys.contains(&data_key(one)));
-        let refusals = Vec::from_iter(
-            lacking.map(|one| format!("{} has no snapshot up to that time", one.name)),
-        );
-        self.plan.refusals.extend(refusals);
+        for volume in &written {
+            let key = data_key(volume);
+            if own_keys.contains(&key)
+                && choices.iter().all(|choice| data_key(&choice.volume) != key)
+            {
+                self.plan.refusals.push(format!("{} has no snapshot up to that time", volume.name));
+            }
+        }
+        let notices =
+            Vec::from_iter(choices.iter().filter_map(|choice| self.describe_predecessor(choice)));
+        self.plan.notices.extend(notices);
         Ok(choices)
+    }
+
+    /// Says that a volume was replaced, because its last snapshot may then be that of an empty one.
+    fn describe_predecessor(&self, choice: &Choice) -> Option<String> {
+        let taken_at = self.history.end_of_predecessor(&data_key(&choice.volume))?;
+        let time = Timestamp::from_second(taken_at / 1000).ok()?;
+
+        Some(format!(
+            "{} was replaced before this snapshot: `--at {time}` has its earlier data",
+            choice.source.label
+        ))
     }
 
     /// A set can have the volumes of other owners, if they are mounted together with its own.
@@ -135,35 +152,49 @@ impl Planner<'_> {
         };
 
         if choice.writers().next().is_none() {
-            return wanted.services.is_empty();
+            return wanted.services.is_empty() && is_own_without_writers(choice, &wanted.owner);
         }
         choice.writers().any(|one| !is_foreign(one) && wanted.includes(&one.service))
     }
 
-    /// Returns the names of the places to which the wanted services write now.
-    fn written_places(&self, wanted: &Wanted) -> BTreeSet<String> {
-        let written = self.present.uses.uses.iter().filter(|one| one.is_written);
-        let own = written.filter(|one| Owner::of_use(self.view, one) == wanted.owner);
+    /// Returns the volumes and folders to which the wanted services write now.
+    fn written_volumes(&self, wanted: &Wanted) -> Vec<SavedVolume> {
+        let is_wanted = |one: &&PlaceUse| {
+            one.is_written
+                && Owner::of_use(self.view, one) == wanted.owner
+                && wanted.includes(&one.service)
+        };
+        let names = BTreeSet::from_iter(
+            self.present.uses.uses.iter().filter(is_wanted).map(|one| &one.place),
+        );
 
-        own.filter(|one| wanted.includes(&one.service)).map(|one| one.place.clone()).collect()
+        let volumes = self.present.groups().flat_map(|group| &group.volumes);
+        volumes.filter(|volume| names.contains(&volume.name)).cloned().collect()
     }
 
-    /// Returns the last snapshots of the places that the wanted services write to, and that other sets save.
-    fn shared_choices(&self, wanted: &Wanted, own: &[Choice]) -> Vec<Choice> {
-        let written = self.written_places(wanted);
-        let mut choices = Vec::new();
+    /// Takes out the steps that would fill a volume to which only the services of others write now.
+    fn refuse_data_of_others(&mut self, owner: &Owner) {
+        let foreign_writer = |place: &String| {
+            let writers =
+                self.present.uses.uses.iter().filter(|one| one.is_written && one.place == *place);
+            let (own, foreign): (Vec<_>, Vec<_>) =
+                writers.partition(|one| Owner::of_use(self.view, one) == *owner);
 
-        for (repository, set) in
-            self.present.sets.iter().filter(|(_, set)| set.owner != wanted.owner)
-        {
-            let volumes = set.groups.iter().flat_map(|group| &group.volumes);
-            for volume in volumes.filter(|volume| written.contains(&volume.name)) {
-                if own.iter().all(|choice| choice.volume.name != volume.name) {
-                    choices.extend(self.history.last_of(&data_key(volume), Some(repository)));
-                }
-            }
-        }
-        choices
+            foreign.into_iter().next().filter(|_| own.is_empty())
+        };
+
+        self.plan.steps.retain(|step| {
+            let names = step.group.as_ref().map(SavedGroup::names).unwrap_or_default();
+            let Some(PlaceUse { place, service, .. }) = names.iter().find_map(foreign_writer)
+            else {
+                return true;
+            };
+
+            self.plan
+                .refusals
+                .push(format!("cannot restore {place}: it now has the data of {service}"));
+            false
+        });
     }
 
     /// Takes out the steps whose data is on a node that may only be cut off, and may still run its tasks.
@@ -176,14 +207,15 @@ impl Planner<'_> {
 
         let mut refusals = Vec::new();
         self.plan.steps.retain(|step| {
-            let keys = keys_of(step);
-            let is_home = |home: &&&SavedGroup| home.volumes.iter().any(|one| keys.contains(&data_key(one)));
-            let Some(home) = absent.iter().find(is_home) else { return true };
+            let Some(home) = absent.iter().find(|home| is_filled_by(home, step)) else {
+                return true;
+            };
 
             refusals.push(format!(
-                "cannot restore {}: node {} is not ready: wait for it, or if it is lost, run `swarmctl node replace NODE`",
+                "cannot restore {}: node {} is not ready: wait for it, or if it is lost, run {}",
                 home.label(),
-                home.node_name
+                home.node_name,
+                remedy::replace_node(&home.node_name)
             ));
             false
         });
@@ -215,6 +247,24 @@ impl Planner<'_> {
             warn_of_mixed_data(&restored, &VolumeCatalog::default(), &self.present_catalog());
         self.plan.notices.extend(findings.into_iter().map(|finding| finding.message));
     }
+}
+
+/// Whether a volume that no service wrote to belongs to an owner. A project may also read external volumes and sent files.
+fn is_own_without_writers(choice: &Choice, owner: &Owner) -> bool {
+    let SavedVolume { name, copy, .. } = &choice.volume;
+    let has_readers = choice.uses.iter().any(|one| one.place == *name);
+    let is_sent = copy.as_ref().is_some_and(|copy| !copy.sent_image.is_empty());
+    let is_in_own_set = choice.source.repository == owner.repository();
+
+    match owner.kind {
+        Kind::Project if has_readers => short_name(name, &owner.name) != name && !is_sent,
+        Kind::Project | Kind::Service | Kind::Volume | Kind::Cluster => is_in_own_set,
+    }
+}
+
+fn is_filled_by(present: &SavedGroup, step: &RestoreStep) -> bool {
+    let keys = keys_of(step);
+    present.volumes.iter().any(|volume| keys.contains(&data_key(volume)))
 }
 
 fn keys_of(step: &RestoreStep) -> Vec<String> {
