@@ -21,7 +21,7 @@ const MARKER_FILE: &str = "swarm-backups.json";
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(18);
 
 /// The exit code of rclone for a folder or a bucket that does not exist.
-const EXIT_NO_FOLDER: i32 = 3;
+pub(crate) const EXIT_NO_FOLDER: i32 = 3;
 
 #[derive(Serialize, Deserialize)]
 struct MarkerFile {

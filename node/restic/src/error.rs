@@ -61,6 +61,11 @@ pub enum Cause {
     NoRepository,
     #[error("the repository lacks this snapshot: choose another one from `swarmctl backup ls`")]
     NoSnapshot,
+    #[error(
+        "an index of the repository is damaged, as after an interrupted upload: the next backup \
+         deletes it, or else open the repository with restic and run `restic rebuild-index`"
+    )]
+    DamagedIndex,
 }
 
 /// What rclone says about a destination, from the most specific words to the most general ones.
@@ -116,6 +121,9 @@ impl Cause {
         if message.contains("<snapshot/") && message.ends_with("does not exist") {
             return Some(Self::NoSnapshot);
         }
+        if message.contains("<index/") && message.contains("invalid data returned") {
+            return Some(Self::DamagedIndex);
+        }
         Self::of_launcher(message).or_else(|| Self::find(OF_RESTIC, message))
     }
 
@@ -133,7 +141,8 @@ impl Cause {
 
     /// Whether a call should end at once, because restic would only try the same thing again.
     pub(crate) fn is_final(self) -> bool {
-        let may_pass = [Self::NoSuchHost, Self::RefusedConnection, Self::Timeout];
+        let may_pass =
+            [Self::NoSuchHost, Self::RefusedConnection, Self::Timeout, Self::DamagedIndex];
         // restic also says this about a snapshot that was deleted while it listed them.
         !may_pass.contains(&self) && self != Self::NoSnapshot
     }

@@ -15,7 +15,10 @@ mod remote;
 mod repository;
 mod snapshot;
 mod state;
+#[cfg(test)]
+mod tests;
 mod transcript;
+mod unfinished;
 mod workspace;
 
 pub use self::{

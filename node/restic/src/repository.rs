@@ -51,7 +51,7 @@ pub struct SavedFile {
 #[derive(Clone)]
 pub struct Repository {
     pub(crate) destination: Destination,
-    location: Location,
+    pub(crate) location: Location,
     password: String,
 }
 
@@ -78,10 +78,15 @@ impl Repository {
         Ok(self.destination.read_small_file(&self.location, "config").await?.is_some())
     }
 
-    /// Creates the repository unless it exists, and removes its stale locks.
+    /// Creates the repository unless it exists, and removes its stale locks and the files of interrupted uploads.
     pub async fn open(&self) -> Result<(), Error> {
-        let command = if self.exists().await? { "unlock" } else { "init" };
-        self.restic(&[command])?.run().await?.successful().map(drop)
+        if !self.exists().await? {
+            self.remove_unfinished_start().await?;
+            return self.restic(&["init"])?.run().await?.successful().map(drop);
+        }
+
+        self.restic(&["unlock"])?.run().await?.successful()?;
+        self.remove_unfinished_files().await
     }
 
     /// Serves the repository to the restic of a node, which can read and add, but not delete. The responses end when the

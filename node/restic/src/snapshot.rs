@@ -59,9 +59,14 @@ pub(crate) struct ListedSnapshot {
 impl ListedSnapshot {
     /// Returns its time in milliseconds since 1970.
     pub(crate) fn taken_at(&self) -> i64 {
-        let time = OffsetDateTime::parse(&self.time, &Rfc3339);
-        time.map_or(0, |time| time.unix_timestamp() * 1000 + i64::from(time.millisecond()))
+        milliseconds(&self.time)
     }
+}
+
+/// Returns a time of restic or rclone in milliseconds since 1970; 0 if it cannot be read.
+pub(crate) fn milliseconds(text: &str) -> i64 {
+    let time = OffsetDateTime::parse(text, &Rfc3339);
+    time.map_or(0, |time| time.unix_timestamp() * 1000 + i64::from(time.millisecond()))
 }
 
 /// A line of `restic ls --json`.
