@@ -31,6 +31,7 @@ missing_packages() {
     command -v python3 >/dev/null || echo python3
     command -v prometheus >/dev/null || echo prometheus
     command -v prometheus-alertmanager >/dev/null || echo prometheus-alertmanager
+    command -v rclone >/dev/null || echo rclone
     command -v redis-cli >/dev/null || echo redis-tools
     command -v restic >/dev/null || echo restic
     command -v shellcheck >/dev/null || echo shellcheck
@@ -78,13 +79,14 @@ provide_python_clients() {
     pip install --quiet --disable-pip-version-check --requirement tests/clients/requirements.txt
 }
 
-# Installs a program from conda-forge, and names it in a variable. If that fails, the variable keeps its value.
+# Installs a program from conda-forge, and names it in a variable. If that fails, the variable keeps its value. The last
+# argument is needed only if the program is not named like its package.
 provide_from_conda() {
-    local variable=$1 program=$2 version=$3
-    local folder=$CARGO_TARGET_DIR/$program-$version
+    local variable=$1 package=$2 version=$3 program=${4:-$2}
+    local folder=$CARGO_TARGET_DIR/$package-$version
 
     if [[ -x $folder/bin/$program ]] ||
-        micromamba create -q -y -p "$folder" -c conda-forge "$program=$version" >/dev/null; then
+        micromamba create -q -y -p "$folder" -c conda-forge "$package=$version" >/dev/null; then
         export "$variable=$(realpath "$folder/bin/$program")"
     elif [[ -z ${!variable:-} ]]; then
         unavailable+=("$program: micromamba is missing, or cannot install it")
@@ -95,6 +97,8 @@ provide_from_conda() {
 provide_references() {
     provide_from_conda SWARM_TEST_COMPOSE docker-compose 5.5.1
     provide_from_conda SWARM_TEST_TRAEFIK traefik 3.7.1
+    provide_from_conda SWARM_TEST_RESTIC restic 0.18.1
+    provide_from_conda SWARM_TEST_SEAWEEDFS seaweedfs 4.18 weed
 
     if [[ -d ../shared/compose ]]; then
         SWARM_COMPOSE_CASES=$(realpath ../shared/compose)

@@ -22,11 +22,11 @@ use crate::{
 const LAYER_BYTES: usize = 1 << 20;
 
 /// An image with two layers has a third blob, its configuration.
-const BLOBS_OF_TWO_LAYERS: usize = 3;
+pub(crate) const BLOBS_OF_TWO_LAYERS: usize = 3;
 
 /// Writes the image `app:1` as `docker save` would, and returns the path of the archive. Each byte
 /// of `layer_fillers` is repeated to fill one layer, so archives with the same byte share a layer.
-fn archive(folder: &Path, layer_fillers: &[u8]) -> String {
+pub(crate) fn archive(folder: &Path, layer_fillers: &[u8]) -> String {
     let mut layer_files = Vec::new();
     let mut digests = Vec::new();
     for &byte in layer_fillers {
@@ -51,7 +51,7 @@ fn archive(folder: &Path, layer_fillers: &[u8]) -> String {
 
 /// Waits until a manager has exactly `count` blobs. Files with an extension are still incomplete.
 #[track_caller]
-fn await_blobs(manager: &Daemon, count: usize) {
+pub(crate) fn await_blobs(manager: &Daemon, count: usize) {
     eventually("the blobs", || {
         let files = match manager.state().join("images").read_dir() {
             Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),

@@ -9,6 +9,8 @@ mod backup;
 mod backup_commands;
 mod backup_import;
 mod backup_scripts;
+mod backup_servers;
+mod backup_storage;
 mod backup_volumes;
 mod bad_inputs;
 mod bench;

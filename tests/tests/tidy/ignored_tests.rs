@@ -25,8 +25,14 @@ const PREREQUISITES: [&str; 7] =
 const ALWAYS_IGNORED: &str = concat!("#[ign", "ore");
 
 /// The variables with which CI provides programs and files to the tests that are always left out.
-const PROVIDED_VARIABLES: [&str; 4] =
-    ["SWARM_COMPOSE_CASES", "SWARM_TEST_COMPOSE", "SWARM_TEST_RELEASED", "SWARM_TEST_TRAEFIK"];
+const PROVIDED_VARIABLES: [&str; 6] = [
+    "SWARM_COMPOSE_CASES",
+    "SWARM_TEST_COMPOSE",
+    "SWARM_TEST_RELEASED",
+    "SWARM_TEST_RESTIC",
+    "SWARM_TEST_SEAWEEDFS",
+    "SWARM_TEST_TRAEFIK",
+];
 
 /// The test programs whose long tests a part of `just release-check` runs.
 const PROGRAMS_WITH_LONG_TESTS: [&str; 4] = [

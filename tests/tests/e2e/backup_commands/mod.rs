@@ -4,5 +4,6 @@ mod destinations;
 mod dumps;
 mod old_snapshots;
 mod projects;
+mod recovery_file;
 mod scene;
 mod sftp;

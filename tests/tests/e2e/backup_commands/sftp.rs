@@ -1,81 +1,10 @@
 //! `backup init` with a real sshd, whose account can use only SFTP.
 
-use std::{
-    fs,
-    net::{TcpListener, TcpStream},
-    os::fd::OwnedFd,
-    path::{Path, PathBuf},
-    process::{Child, Command},
-    thread::{self, JoinHandle},
-};
-
 use super::scene::Scene;
-use crate::{daemon::Daemon, volume_data::assert_has};
+use crate::{backup_servers::SftpServer, daemon::Daemon, volume_data::assert_has};
 
 /// The operator's `ssh` knows the server as `box`.
 const INIT: &str = r#"PATH="$PWD/bin:$PATH" swarmctl backup init sftp:box:swarm"#;
-
-/// Starts an sshd for each connection. Dropping it ends them all.
-struct SftpServer {
-    port: u16,
-    /// Its presence tells the thread to end.
-    end_marker: PathBuf,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl SftpServer {
-    /// Serves `top/home`, with the host keys in `top`.
-    fn start(top: &Path) -> Self {
-        fs::create_dir_all("/run/sshd").expect("sshd needs this folder");
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let port = listener.local_addr().expect("it is bound").port();
-
-        let end_marker = top.join("end");
-        let marker = end_marker.clone();
-        let top = top.to_owned();
-        let thread = thread::spawn(move || {
-            let connections = listener.incoming().flatten().take_while(|_| !marker.exists());
-
-            for mut session in Vec::from_iter(connections.map(|stream| serve(stream, &top))) {
-                session.kill().ok();
-                session.wait().expect("it was started");
-            }
-        });
-        Self { port, end_marker, thread: Some(thread) }
-    }
-}
-
-fn serve(stream: TcpStream, top: &Path) -> Child {
-    let top = top.display();
-    let mut sshd = Command::new("/usr/sbin/sshd");
-    sshd.args(["-i", "-f", "/dev/null", "-E", &format!("{top}/sshd.log")]);
-
-    for option in [
-        format!("HostKey {top}/host-ed25519"),
-        format!("HostKey {top}/host-ecdsa"),
-        format!("AuthorizedKeysFile {top}/home/.ssh/authorized_keys"),
-        format!("ForceCommand internal-sftp -d {top}/home"),
-        "Subsystem sftp internal-sftp".to_owned(),
-        "AuthenticationMethods publickey".to_owned(),
-        "StrictModes no".to_owned(),
-    ] {
-        sshd.arg("-o").arg(option);
-    }
-
-    let socket = OwnedFd::from(stream);
-    sshd.stdin(socket.try_clone().expect("a descriptor"))
-        .stdout(socket)
-        .spawn()
-        .expect("sshd starts")
-}
-
-impl Drop for SftpServer {
-    fn drop(&mut self) {
-        fs::write(&self.end_marker, "").expect("a file");
-        TcpStream::connect(("127.0.0.1", self.port)).expect("it listens");
-        self.thread.take().expect("it is dropped once").join().ok();
-    }
-}
 
 impl Scene<'_> {
     /// Starts a server, and gives the operator a key for it. That key is not authorized yet, and the server is not known.
@@ -88,13 +17,12 @@ impl Scene<'_> {
             &format!(
                 "Host box\nHostName 127.0.0.1\nPort {}\nUser root\nIdentityFile {top}/operator\n\
                  IdentityAgent none\nUserKnownHostsFile {top}/known_hosts\nGlobalKnownHostsFile /dev/null\n",
-                server.port
+                server.address.port()
             ),
         );
         self.run(
-            r#"set -e; mkdir -p bin home/.ssh
-            for key in operator host-ed25519; do ssh-keygen -q -t ed25519 -N '' -f $key; done
-            ssh-keygen -q -t ecdsa -N '' -f host-ecdsa
+            r#"set -e; mkdir -p bin
+            ssh-keygen -q -t ed25519 -N '' -f operator
             printf '#!/bin/sh\nexec %s -F %s/config "$@"\n' "$(command -v ssh)" "$PWD" >bin/ssh
             chmod +x bin/ssh"#,
         );
@@ -103,7 +31,10 @@ impl Scene<'_> {
 
     /// Makes a key the only one that the operator knows for the server, under a hashed name.
     fn trust(&self, server: &SftpServer, key: &str) {
-        self.write("known_hosts", &format!("[127.0.0.1]:{} {}", server.port, self.read(key)));
+        self.write(
+            "known_hosts",
+            &format!("[127.0.0.1]:{} {}", server.address.port(), self.read(key)),
+        );
         self.run("ssh-keygen -q -H -f known_hosts");
     }
 }
@@ -131,7 +62,7 @@ fn init_installs_the_key_of_the_cluster_only_on_a_trusted_server() {
     assert!(scene.path("home/swarm/cluster/config").exists());
     assert_has(
         &scene.read("recovery.json"),
-        &format!("sftp://root@127.0.0.1:{}/swarm", server.port),
+        &format!("sftp://root@127.0.0.1:{}/swarm", server.address.port()),
     );
 }
 
