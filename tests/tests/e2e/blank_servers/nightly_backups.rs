@@ -16,14 +16,22 @@ volumes:
   rows:
 ";
 
-/// Lets root on `a` reach `c` under an alias. The servers share the home folder of root with this machine, so all is in
+/// Starts an SFTP server on `c`, which root on `a` knows by an alias. The servers share the home folder of root with this machine, so all is in
 /// `/etc`.
 const ALLOW_BACKUP_LOGIN: &str = r#"
     ssh root@a ssh-keygen -q -t ed25519 -N "''" -f /etc/backup-key
-    ssh root@a cat /etc/backup-key.pub | ssh root@c 'cat >>/etc/authorized_keys'
+    ssh root@a cat /etc/backup-key.pub | ssh root@c 'cat >/etc/backup-users'
+    ssh root@c 'cat >/etc/backup-sshd; /usr/sbin/sshd -f /etc/backup-sshd' <<END
+ListenAddress 10.77.0.3:2222
+HostKey $PWD/../key
+AuthorizedKeysFile /etc/backup-users
+StrictModes no
+Subsystem sftp internal-sftp
+END
     ssh root@a 'cat >/etc/ssh/ssh_config' <<END
 Host offsite
 HostName 10.77.0.3
+Port 2222
 IdentityFile /etc/backup-key
 UserKnownHostsFile /etc/backup-hosts
 HashKnownHosts yes
@@ -35,7 +43,7 @@ DUMPS[db.dump]='swarmctl task exec shop_db.1 -- /bin/busybox cat /rows/last'";
 
 /// What the manual advises to someone who has kept only the passphrase, the settings and the SSH key.
 const WRITE_RECOVERY_FILE: &str = r#"
-    jq -n --arg destination sftp:root@10.77.0.3:/var/backups/offsite --arg hosts "$(ssh-keyscan 10.77.0.3)" \
+    jq -n --arg destination sftp://root@10.77.0.3:2222//var/backups/offsite --arg hosts "$(ssh-keyscan -p 2222 10.77.0.3)" \
         --rawfile passphrase ../kept-passphrase --rawfile key ../kept-key \
         '{version: 1, $destination, passphrase: ($passphrase | rtrimstr("\n")), ssh_private_key: $key, ssh_known_hosts: $hosts}' \
         >../recovery.json"#;
