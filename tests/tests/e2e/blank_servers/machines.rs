@@ -2,7 +2,9 @@
 //! system folders, so `swarmd` is installed at its usual paths.
 
 use std::{
+    collections::BTreeMap,
     env, fs,
+    io::{BufRead, BufReader},
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
@@ -21,39 +23,67 @@ pub(super) const SERVERS: [&str; 3] = ["a", "b", "c"];
 /// The number of the laptop in the network.
 const LAPTOP: usize = SERVERS.len();
 
+/// All machines in the order of their numbers. Only some tests start the servers behind the laptop.
+const MACHINES: [&str; 7] = ["a", "b", "c", "laptop", "d", "e", "f"];
+
 pub(super) struct Machines {
     /// The end of each of these ends all processes of its server.
-    servers: Vec<Child>,
-    network: Network,
+    servers: BTreeMap<&'static str, Child>,
+    pub(super) network: Network,
     folder: TempDir,
 }
 
 impl Machines {
     /// Starts blank servers, and a laptop that has this version of the programs.
     pub(super) fn start(version: Version) -> Self {
-        let folder = TempDir::new().expect("a folder");
-        let mut machines = Self { servers: Vec::new(), network: Network::of(LAPTOP + 1), folder };
-        machines.equip_laptop();
-        machines.install_on_laptop(version);
+        let mut machines = Self::without_servers(version);
 
-        for (number, name) in SERVERS.into_iter().enumerate() {
-            let mut boot = machines.command_on(number);
-            boot.args(["unshare", "--mount", "--uts", "--pid", "--kill-child", "--mount-proc"]);
-            boot.arg(format!("{FILES}/boot.sh")).arg(machines.folder.path()).arg(name);
-            boot.arg(machines.network.host(number)).stdin(Stdio::null());
-
-            machines.servers.push(boot.spawn().expect("nsenter starts"));
-        }
-
-        for name in SERVERS {
-            eventually("a server that answers", || {
-                machines.try_run(&format!("ssh root@{name} true"))
-            });
-        }
+        machines.boot(&SERVERS);
         machines
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn without_servers(version: Version) -> Self {
+        let folder = TempDir::new().expect("a folder");
+        let machines =
+            Self { servers: BTreeMap::new(), network: Network::of(MACHINES.len()), folder };
+
+        machines.equip_laptop();
+        machines.install_on_laptop(version);
+        machines
+    }
+
+    /// Starts blank servers, and waits until they answer.
+    pub(super) fn boot(&mut self, names: &[&'static str]) {
+        for name in names {
+            let number = number_of(name);
+            let mut boot = self.command_on(number);
+            boot.args(["unshare", "--mount", "--uts", "--pid", "--kill-child", "--mount-proc"]);
+            boot.arg(format!("{FILES}/boot.sh")).arg(self.folder.path()).arg(name);
+            boot.arg(self.network.host(number)).stdin(Stdio::null());
+
+            self.servers.insert(name, boot.spawn().expect("nsenter starts"));
+        }
+
+        for name in names {
+            eventually("a server that answers", || self.try_run(&format!("ssh root@{name} true")));
+        }
+    }
+
+    /// Ends all processes of a server, whose address then answers nothing.
+    pub(super) fn power_off(&mut self, name: &str) {
+        self.unplug(number_of(name));
+
+        let server = self.servers.get_mut(name).expect("it has booted");
+        server.kill().ok();
+        server.wait().ok();
+    }
+
+    pub(super) fn address_of(&self, name: &str) -> String {
+        self.network.host(number_of(name))
+    }
+
+    /// Returns a path in the folder that all machines see.
+    pub(super) fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
@@ -69,14 +99,14 @@ impl Machines {
             "IdentityFile {top}/key\nBatchMode yes\nLogLevel ERROR\nStrictHostKeyChecking \
              accept-new\nUserKnownHostsFile {top}/known_hosts\n"
         );
-        for (number, name) in SERVERS.into_iter().enumerate() {
+        for (number, name) in MACHINES.into_iter().enumerate() {
             settings += &format!("Host {name}\nHostName {}\n", self.network.host(number));
         }
         fs::write(self.path("ssh_config"), settings).expect("a file");
-        write_script(
-            &self.path("bin/ssh"),
-            &format!("exec /usr/bin/ssh -F {top}/ssh_config \"$@\""),
-        );
+        for program in ["ssh", "sftp"] {
+            let script = format!("exec /usr/bin/{program} -F {top}/ssh_config \"$@\"");
+            write_script(&self.path("bin").join(program), &script);
+        }
 
         self.run(&format!("ssh-keygen -q -t ed25519 -N '' -f {top}/key"));
     }
@@ -129,16 +159,20 @@ impl Machines {
         command
     }
 
-    /// Runs a script on the laptop, in the folder `shop`. Returns all that it has printed.
-    pub(super) fn try_run(&self, script: &str) -> Result<String, String> {
+    /// Prepares a script for the laptop, in the folder `shop`. Its errors go to its standard output.
+    pub(super) fn shell(&self, script: &str) -> Command {
         let programs = env::var("PATH").expect("a path");
         let mut command = self.command_on(LAPTOP);
         command.args(["sh", "-ec", &format!("exec 2>&1; {script}")]).current_dir(self.path("shop"));
         command.env("PATH", format!("{}:{programs}", self.path("bin").display()));
         command.env("XDG_CONFIG_HOME", self.path("laptop"));
         command.env_remove("SWARM_SOCKET").env_remove("SWARM_CONTEXT");
+        command
+    }
 
-        let output = command.output().expect("nsenter starts");
+    /// Runs a script on the laptop. Returns all that it has printed.
+    pub(super) fn try_run(&self, script: &str) -> Result<String, String> {
+        let output = self.shell(script).output().expect("nsenter starts");
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
         if output.status.success() { Ok(printed) } else { Err(printed) }
     }
@@ -156,6 +190,23 @@ impl Machines {
         self.try_run(script).expect_err(script)
     }
 
+    /// Runs a command on the laptop, and kills it as soon as it has printed some words.
+    #[track_caller]
+    pub(super) fn kill_after(&self, line: &str, words: &str) {
+        let mut shell = self.shell(&format!("exec {line}"));
+        let mut child =
+            shell.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("it starts");
+
+        let mut printed = String::new();
+        let mut output = BufReader::new(child.stdout.take().expect("it is a pipe"));
+        while !printed.contains(words) && output.read_line(&mut printed).expect("a line") > 0 {}
+
+        child.kill().ok();
+        child.wait().ok();
+        eprintln!("$ {line}\n{printed}(killed)");
+        assert!(printed.contains(words), "it has not printed `{words}`");
+    }
+
     pub(super) fn write_project(&self, text: &str) {
         fs::write(self.path("shop/compose.yaml"), text).expect("a file");
     }
@@ -167,7 +218,7 @@ impl Machines {
 
 impl Drop for Machines {
     fn drop(&mut self) {
-        for (server, name) in self.servers.iter_mut().zip(SERVERS) {
+        for (name, server) in &mut self.servers {
             server.kill().ok();
             server.wait().ok();
 
@@ -177,6 +228,10 @@ impl Drop for Machines {
             }
         }
     }
+}
+
+pub(super) fn number_of(name: &str) -> usize {
+    MACHINES.iter().position(|known| *known == name).expect("a known machine")
 }
 
 /// Returns the shell command with which a script answers `--version`.

@@ -1,64 +1,20 @@
 //! Makes paused backups of three databases while a client writes to each. It then restores every backup, and has each
 //! database check itself.
 
-use std::{process::Command, slice};
+use std::slice;
 
-use super::{postgres, project::FILES};
+use super::{
+    databases::{
+        COUNT_IF_CONSISTENT, DATABASES, Database, MARIADB_IMAGE, TABLES, TRANSACTION,
+        pack_mariadb_image,
+    },
+    postgres,
+};
 use crate::{containers::project_machine::Machine, daemon::eventually};
 
 const FILE: &str = include_str!("files/busy-databases.yml");
 
-/// Its registry is a closed port, so that no engine looks for a public one.
-const MARIADB_IMAGE: &str = "127.0.0.1:1/drill-mariadb:1";
-
 const BACKUP_COUNT: usize = 20;
-
-const TABLES: &str = "create table counter (n bigint); insert into counter values (0); \
-                      create table ledger (id bigint primary key, filler char(200));";
-
-/// After each of these transactions, the ledger has the numbers from 1 to the counter.
-const TRANSACTION: &str = "begin; update counter set n = n + 1; \
-                           insert into ledger select n, n from counter; commit;";
-
-const COUNT_IF_CONSISTENT: &str = "select n from counter \
-                                   where n = (select count(filler) from ledger) \
-                                   and n = (select max(id) from ledger);";
-
-struct Database {
-    service: &'static str,
-    /// The shell command that runs the statements on its standard input, and ends at the first error.
-    client: &'static str,
-    /// The statements before those that create the tables.
-    setup: &'static str,
-    /// The statements that read every page of the ledger and of its index.
-    self_check: &'static str,
-    /// How their output ends if nothing is damaged.
-    verdict: &'static str,
-}
-
-const DATABASES: [Database; 3] = [
-    Database {
-        service: "postgres",
-        client: "psql -XAtq -v ON_ERROR_STOP=1 -h 127.0.0.1 -U postgres",
-        setup: "",
-        self_check: "set enable_seqscan = off; select count(*) = max(id) from ledger where id > 0;",
-        verdict: "t",
-    },
-    Database {
-        service: "mariadb",
-        client: "busybox mkdir -p /data/shop; mariadb --socket=/tmp/socket --skip-column-names shop",
-        setup: "",
-        self_check: "check table ledger extended;",
-        verdict: "status\tOK",
-    },
-    Database {
-        service: "sqlite",
-        client: "sqlite3 -bail -cmd '.timeout 60000' /app/shop.db",
-        setup: "pragma journal_mode = wal;",
-        self_check: "pragma integrity_check;",
-        verdict: "ok",
-    },
-];
 
 impl Database {
     fn try_query(&self, machine: &Machine, statements: &str) -> Result<String, String> {
@@ -159,9 +115,7 @@ fn deploy() -> Machine {
 
 fn import_mariadb_image(machine: &Machine) {
     let archive = machine.folder.path().join("mariadb.tar");
-
-    let packed = Command::new(format!("{FILES}/pack-mariadb.sh")).arg(&archive).status();
-    assert!(packed.expect("the script starts").success(), "the image is packed");
+    pack_mariadb_image(&archive);
 
     machine.engine.docker(&format!("import {} {MARIADB_IMAGE}", archive.display()));
 }

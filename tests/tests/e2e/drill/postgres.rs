@@ -12,7 +12,10 @@ use super::{ledger::Rows, project::FILES};
 use crate::docker_engine::Engine;
 
 /// Its registry is a closed port of each test host, so that no engine looks for a public one.
-pub(super) const IMAGE: &str = "127.0.0.1:1/drill-postgres:1";
+pub(crate) const IMAGE: &str = "127.0.0.1:1/drill-postgres:1";
+
+/// The instructions for `docker import`. Like the official image, it declares a volume for its data.
+pub(crate) const IMAGE_CHANGES: &str = "VOLUME /data\nUSER postgres\nCMD [\"database.sh\"]";
 
 /// Returns the folder of the newest installed server.
 fn installation() -> PathBuf {
@@ -22,16 +25,20 @@ fn installation() -> PathBuf {
     newest.expect("Debian's package postgresql is installed")
 }
 
-/// Gives each engine the image. Like the official one, it declares a volume for its data.
-pub(super) fn import_image(engines: &[Engine]) {
-    let file = NamedTempFile::new().expect("a temporary file");
-    let archive = file.path().to_str().expect("a path in UTF-8");
+/// Writes the file system of the image to an archive.
+pub(crate) fn pack_image(archive: &Path) {
     let packed = Command::new(format!("{FILES}/pack.sh")).arg(archive).arg(installation()).status();
     assert!(packed.expect("the script starts").success(), "the image is packed");
+}
 
-    let changes = "VOLUME /data\nUSER postgres\nCMD [\"database.sh\"]";
+/// Gives each engine the image.
+pub(super) fn import_image(engines: &[Engine]) {
+    let file = NamedTempFile::new().expect("a temporary file");
+    pack_image(file.path());
+
+    let archive = file.path().to_str().expect("a path in UTF-8");
     for engine in engines {
-        engine.try_words(&["import", "--change", changes, archive, IMAGE]).expect("an image");
+        engine.try_words(&["import", "--change", IMAGE_CHANGES, archive, IMAGE]).expect("an image");
     }
 }
 

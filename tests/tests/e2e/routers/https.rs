@@ -33,14 +33,14 @@ const HOST: &str = "shop.example.com";
 const CHALLENGED_HOST: usize = 2;
 
 /// The authority and its name server, on the machine of the client. Dropping it ends both.
-struct Pebble {
+pub(crate) struct Pebble {
     name_server: Child,
     authority: Child,
 }
 
 impl Pebble {
     /// Starts the name server, which listens on port 8053, and the authority that queries it.
-    fn start(network: &Network, folder: &Path) -> Self {
+    pub(crate) fn start(network: &Network, folder: &Path) -> Self {
         Self::write_config(network, folder);
 
         // The empty flags turn off the answers to challenges, which must come from the cluster.

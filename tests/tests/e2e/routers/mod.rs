@@ -3,7 +3,7 @@
 pub(crate) mod clients;
 mod faults;
 mod features;
-mod https;
+pub(crate) mod https;
 mod one_machine;
 mod project;
 mod without_manager;

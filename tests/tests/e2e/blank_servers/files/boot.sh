@@ -4,7 +4,7 @@
 set -eu
 shared=$1
 disk=$1/$2
-mkdir -p "$disk/local/sbin" "$disk/lib" "$disk/backups"
+mkdir -p "$disk/local/sbin" "$disk/lib" "$disk/backups" "$disk/srv"
 
 cp -a /etc "$disk/etc"
 rm -f "$disk"/etc/default/swarm* "$disk/etc/docker/daemon.json"
@@ -14,7 +14,7 @@ echo "deploy:*:4321:4321::/:/bin/sh" >>"$disk/etc/passwd"
 echo "root:*:::::::" >"$disk/etc/shadow"
 echo "deploy ALL=(ALL) NOPASSWD: ALL" >"$disk/etc/sudoers.d/deploy"
 
-for pair in etc:/etc local:/usr/local lib:/var/lib backups:/var/backups; do
+for pair in etc:/etc local:/usr/local lib:/var/lib backups:/var/backups srv:/srv; do
     mount --bind "$disk/${pair%:*}" "${pair#*:}"
 done
 mount -t tmpfs tmpfs /run

@@ -21,7 +21,8 @@ flock --nonblock /run/swarmd-installation.lock true || echo "$* under the instal
 
 if [ -e /run/swarmd.pid ]; then
     old=$(cat /run/swarmd.pid)
-    kill "$old"
+    [ "$1" != start ] || [ ! -e "/proc/$old/exe" ] || exit 0
+    [ ! -e "/proc/$old/exe" ] || kill "$old"
     while [ -e "/proc/$old/exe" ]; do sleep 0.1; done
 fi
 rm -f /run/swarmd.sock /run/swarmd.pid
