@@ -117,7 +117,8 @@ async fn take_over(has_agreed: bool, client: &mut Client) -> Result<(), Error> {
             "Any other cluster that writes to {} then makes no more backups. Take it over?",
             list.destination
         );
-        Question { text: &text, refusal: "nothing was changed", remedy: "add --yes" }.ask().await?;
+        let remedy = "add --yes, after which any other cluster makes no more backups there";
+        Question { text: &text, refusal: "nothing was changed", remedy }.ask().await?;
     }
 
     calls::answer(calls::backups(client).take_over_backups(TakeOverBackupsRequest {}).await)?;

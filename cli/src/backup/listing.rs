@@ -83,9 +83,9 @@ async fn list_snapshots(
 
     // The record comes first, because the destination may be slow.
     if list.sets.is_empty() {
-        text::report_line(
-            "This project has no data in the cluster: `swarmctl backup ls --all` lists the others",
-        );
+        text::report_line(format!(
+            "there are no backups of {repository}: `swarmctl backup ls --all` lists all"
+        ));
     } else {
         text::print(&snapshots_page(&list))?;
     }

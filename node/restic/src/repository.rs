@@ -252,8 +252,11 @@ impl Repository {
         let entries = self.entries(id, &[path]).await?;
         let size = match entries.iter().find(|entry| entry.path == path) {
             Some(entry) if entry.kind == "file" => entry.size,
-            Some(_) => return Err(Error::Other(format!("{path:?} is not a file in the snapshot"))),
-            None => return Err(Error::Other(format!("the snapshot has no file {path:?}"))),
+            // The path is that of the node, which the user does not know.
+            Some(_) => {
+                return Err(Error::Other("it is not a file: name one file of a folder".into()));
+            }
+            None => return Err(Error::Other("the snapshot has no file at that path".into())),
         };
 
         let process = self.reader(&["dump", "--", id, path])?.start()?;

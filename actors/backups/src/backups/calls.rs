@@ -133,9 +133,10 @@ impl BackupContext {
             old.file_name == *name && (request.at == 0 || old.taken_at <= request.at)
         };
         let old = self.old_snapshots().await?.into_iter().find(is_meant).ok_or_else(|| {
+            let limit = if request.at == 0 { "" } else { " up to that time" };
             Error::NotFound(format!(
-                "no snapshot has {name} up to that time: name a dump, or a file as in VOLUME/PATH; \
-                 `swarmctl backup ls` lists the dumps and the volumes"
+                "no snapshot{limit} has {name}: name a dump, or a file as in VOLUME/PATH or ./FOLDER/PATH; \
+                 `swarmctl backup ls` lists these"
             ))
         })?;
 

@@ -17,7 +17,7 @@ use super::{
     dump::{DumpSite, find_site},
     logic::{
         self, jobs,
-        plan::{BackupPlan, PlannedDump, STATE_KEY, data_key, data_label},
+        plan::{BackupPlan, PlannedDump, STATE_KEY, data_key},
         records::{self, Attempt},
         refused, retention,
         schedule::{self, DueRun, Occasion},
@@ -46,11 +46,12 @@ impl Part<'_> {
         }
     }
 
-    fn activity(&self) -> String {
+    fn activity(&self, plan: &BackupPlan) -> String {
         match self {
             Self::Dump(dump) => format!("saving {}", dump.name),
             Self::Data(group) => {
-                let labels = Vec::from_iter(group.volumes.iter().map(data_label));
+                let labels =
+                    Vec::from_iter(group.volumes.iter().map(|volume| plan.labels.of(volume)));
                 format!("saving {} on {}", labels.join(", "), group.node_name)
             }
             Self::State => "saving the state and the images".to_owned(),
@@ -200,7 +201,7 @@ impl Run {
                     Part::State => self.save_state(&mut attempt).await,
                 }
             };
-            let outcome = self.with_progress(&part.activity(), &progress, saving).await;
+            let outcome = self.with_progress(&part.activity(&plan), &progress, saving).await;
 
             attempt.has_interrupted = progress.has_interrupted();
             attempt.failure = outcome.err().map(|error| shortened(&error));
@@ -368,7 +369,7 @@ impl Run {
         let item_of = |(volume, path): (&SavedVolume, String)| SnapshotItem {
             kind: Kind::Data.into(),
             key: data_key(volume),
-            label: data_label(volume),
+            label: plan.labels.of(volume),
             path,
         };
         let items = Vec::from_iter(volumes.iter().zip(report.paths).map(item_of));

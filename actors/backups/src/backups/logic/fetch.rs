@@ -127,10 +127,9 @@ fn path_in_volume<'n>(
     label: &str,
     project: &str,
 ) -> Option<&'n Path> {
-    let without_dot = |path: &str| path.strip_prefix("./").unwrap_or(path).to_owned();
-    let name = Path::new(name.strip_prefix("./").unwrap_or(name));
-
-    let known_as = [&without_dot(label), &volume.name, short_name(&volume.name, project)];
+    // A folder has its dot, because `./data` and the volume `data` can both exist.
+    let name = Path::new(name);
+    let known_as = [label, &volume.name, short_name(&volume.name, project)];
     let inner = known_as.into_iter().find_map(|known| name.strip_prefix(known).ok())?;
 
     let is_file = volume.project_path().is_some_and(|path| path.is_file)

@@ -2,6 +2,7 @@
 
 pub mod fetch;
 pub mod jobs;
+pub mod labels;
 pub mod marker;
 pub mod plan;
 pub mod records;

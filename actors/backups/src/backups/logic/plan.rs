@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
+    sync::Arc,
 };
 
 use actors_local_volumes::local_volumes::DataInventory;
@@ -18,7 +19,7 @@ use protocol::{
 
 use rollout::NAMESPACE_LABEL;
 
-use super::policy_of;
+use super::{labels::DataLabels, policy_of};
 
 /// The key of the only item of the cluster's own set.
 pub const STATE_KEY: &str = "state";
@@ -31,6 +32,7 @@ pub struct BackupPlan {
     /// By the names of their repositories.
     pub sets: BTreeMap<String, PlannedSet>,
     pub uses: PlaceUses,
+    pub labels: Arc<DataLabels>,
     pub unsaved: Vec<UnsavedPlace>,
 }
 
@@ -56,6 +58,7 @@ pub struct PlannedSet {
     pub dumps: Vec<PlannedDump>,
     /// For people: the writable mounts that no backup includes.
     pub unsaved: Vec<String>,
+    labels: Arc<DataLabels>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -77,7 +80,8 @@ impl BackupPlan {
             |source: &str| saved_elsewhere.iter().any(|saved| Path::new(source).starts_with(saved));
 
         let owners = VolumeOwners::new(view, &uses);
-        let mut plan = Self { sets: BTreeMap::new(), uses, unsaved: Vec::new() };
+        let labels = Arc::new(DataLabels::new(view, &uses));
+        let mut plan = Self { sets: BTreeMap::new(), uses, labels, unsaved: Vec::new() };
         plan.set_of(Owner { kind: Kind::Cluster, name: String::new() });
 
         for mut group in groups {
@@ -122,6 +126,7 @@ impl BackupPlan {
             groups: Vec::new(),
             dumps: Vec::new(),
             unsaved: Vec::new(),
+            labels: self.labels.clone(),
         })
     }
 
@@ -283,11 +288,6 @@ pub fn lineage_of(volume: &SavedVolume) -> Option<&str> {
     }
 }
 
-/// Returns what users call a volume or folder.
-pub fn data_label(volume: &SavedVolume) -> String {
-    volume.project_path().map_or(&volume.name, |path| &path.key).clone()
-}
-
 impl PlannedDump {
     pub fn key(&self) -> String {
         format!("dump/{}", self.name)
@@ -311,7 +311,7 @@ impl PlannedSet {
         for group in &self.groups {
             items.extend(group.volumes.iter().map(|volume| BackupItem {
                 node_name: group.node_name.clone(),
-                ..item(backup_item::Kind::Data, data_key(volume), data_label(volume))
+                ..item(backup_item::Kind::Data, data_key(volume), self.labels.of(volume))
             }));
         }
         items.extend(self.dumps.iter().map(|dump| BackupItem {

@@ -1,6 +1,6 @@
 //! Which file a name stands for.
 
-use protocol::swarm::FetchBackupFileRequest;
+use protocol::swarm::{FetchBackupFileRequest, PlacedMount, ServicePlaces};
 
 use super::*;
 use crate::backups::logic::fetch::find;
@@ -29,6 +29,22 @@ fn file_is_found_by_the_full_or_short_name_of_its_volume() {
 }
 
 #[test]
+fn volume_of_a_folder_is_known_by_its_path_in_the_files() {
+    let mount = PlacedMount { target: "/1".into(), key: "./data".into(), ..Default::default() };
+    let places = Some(ServicePlaces { mounts: vec![mount], ..Default::default() });
+    let facts = Some(ComposeService { places, ..Default::default() });
+
+    let mut tx = cluster();
+    add_compose_service(&mut tx, "shop_db", "a", &["shop_data", "shop_data-8a5235f8"], facts);
+    save_all(&mut tx, 100);
+
+    let path_of = |name| find(&tx, &request("shop", name, 0)).unwrap().unwrap().path;
+    assert_eq!(path_of("./data/a"), "/shop_data-8a5235f8/a");
+    assert_eq!(path_of("data/a"), "/shop_data/a");
+    assert_eq!(stored_set(&tx, SHOP).items[1].label, "./data");
+}
+
+#[test]
 fn name_that_two_projects_have_needs_the_project() {
     assert!(find(&saved_cluster(), &request("", "data/a", 0)).is_err());
 }
@@ -43,7 +59,7 @@ fn name_must_match_whole_parts_and_stay_in_its_volume() {
 
 #[test]
 fn file_comes_from_the_set_that_has_its_newest_snapshot() {
-    let tx = super::restore_plan::cluster_with_changed_owner();
+    let tx = restore_plan::cluster_with_changed_owner();
 
     for project in ["", "shop"] {
         let file = find(&tx, &request(project, "shop_data/a", 0)).unwrap().unwrap();

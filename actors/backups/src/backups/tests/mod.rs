@@ -22,7 +22,7 @@ use protocol::{
 use rollout::NAMESPACE_LABEL;
 
 use super::logic::{
-    plan::{BackupPlan, data_key, data_label},
+    plan::{BackupPlan, data_key},
     records::{Attempt, outdated_sets, record_attempt, update_set},
 };
 
@@ -140,7 +140,7 @@ fn save_all(tx: &mut Transaction, now: i64) {
 fn snapshot_of(plan: &BackupPlan, group: &SavedGroup, now: i64) -> BackupSnapshot {
     let item = |volume: &SavedVolume| SnapshotItem {
         key: data_key(volume),
-        label: data_label(volume),
+        label: plan.labels.of(volume),
         path: format!("/{}", volume.name),
         ..Default::default()
     };
