@@ -7,6 +7,7 @@ use crate::{
     checks::require,
     daemon::{Daemon, Place, eventually},
     monitoring::await_text,
+    swarm::invitation,
     volume_data::assert_has,
     volumes::create,
     workloads::shell,
@@ -25,6 +26,11 @@ struct OldServer {
 impl OldServer {
     /// The timer is not enabled yet.
     fn start(settings: &str) -> Self {
+        Self::start_beside(None, settings)
+    }
+
+    /// The same for a manager that may join the cluster of another one.
+    fn start_beside(leader: Option<&Daemon>, settings: &str) -> Self {
         let daemon = Daemon::at(Place { metrics: true, ..Place::here("old-1") });
         let mut server = Self { root: daemon.state().with_file_name("root"), daemon };
 
@@ -44,6 +50,9 @@ impl OldServer {
         let mut command = server.daemon.command();
         command.env("PATH", path).env("SYSTEMCTL_ROOT", &server.root);
         command.env("SWARM_BACKUP_SETTINGS", server.root.join("settings"));
+        if let Some(leader) = leader {
+            command.args(invitation(leader, "manager"));
+        }
         server.daemon.spawn_command(command);
 
         eventually("a daemon that answers", || server.daemon.try_swarmctl("node ls"));
@@ -144,4 +153,25 @@ fn disabled_timer_imports_nothing_and_another_destination_stays() {
     server.run("bin/systemctl disable --now swarm-backup.timer");
     server.await_no_report();
     assert!(!server.expects_script());
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs restic: --features engine")]
+fn follower_adds_its_dumps_once_the_user_has_confirmed_a_shared_folder() {
+    let leader = Daemon::start();
+    let server = OldServer::start_beside(Some(&leader), DUMP);
+    server.run("bin/systemctl enable swarm-backup.timer");
+    server.await_report("only if all managers share it");
+
+    let passphrase = format!("{TESTS}/data/152c7d99/passphrase");
+    server.run(&format!(
+        "swarmctl backup init $PWD/offsite --passphrase-file {passphrase} --keep-last 5"
+    ));
+    server.await_report("once the cluster has saved service db");
+    server.run("swarmctl backup run");
+    server.await_no_report();
+
+    assert!(!server.is_timer_enabled() && !server.expects_script());
+    assert_has(&server.run("swarmctl backup ls"), "the last 5");
+    assert_has(&server.run("swarmctl backup fetch new.sql --output -"), "new row\n");
 }
