@@ -10,6 +10,8 @@ mod overview;
 mod repair;
 mod restore;
 mod stopped_manager;
+#[cfg(test)]
+mod tests;
 
 use std::path::Path;
 
