@@ -167,7 +167,7 @@ async fn restore_newest(
             header.missing_blob_count.saturating_sub(state.blob_count as u64);
     }
     let groups = catalog.map_or_else(|| last_saved_groups(&view), |catalog| catalog.groups);
-    let next_step = "If machines with data are lost, `swarmctl node replace NODE` brings it back.";
+    let next_step = "If a machine is lost, `swarmctl node replace NODE` brings its data back.";
     let standing = if is_rehearsal { BackupStanding::Rehearsal } else { BackupStanding::Restored };
     let cluster = RestoredCluster {
         view: with_keys(&view, &backup.keys, standing)?,

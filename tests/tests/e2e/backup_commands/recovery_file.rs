@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::scene::Scene;
 use crate::{
     backup_storage::processes_in,
-    daemon::{Daemon, Place, binary, eventually, processes},
+    daemon::{Daemon, Place, binary, eventually},
     images::{BLOBS_OF_TWO_LAYERS, archive, await_blobs},
     swarm::{address, node_id},
     volume_data::assert_has,
@@ -123,23 +123,27 @@ fn restic_of_a_killed_daemon_removes_its_lock_and_ends() {
     let folder = &tempfile::tempdir().expect("a folder");
     let mut manager = Daemon::start();
     let scene = Scene { manager: &manager, folder };
-    scene.deploy("shop", "x-swarm: {backup: {dump: 'echo rows; sleep 7302'}},");
+    // No buffer takes this much. restic 0.14 cannot remove its lock until it has begun to read.
+    let begun = scene.path("begun");
+    let dump = format!("head -c 64M /dev/zero; touch {}; sleep 7302", begun.display());
+    scene.deploy("shop", &format!("x-swarm: {{backup: {{dump: '{dump}'}}}},"));
     let line = r#"exec swarmctl backup init "$PWD/destination" --writers live &>/dev/null"#;
     let mut init = scene.shell(line).spawn().expect("it starts");
 
     let locks = scene.path("destination/project-shop/locks");
     let count_locks = || fs::read_dir(&locks).map_or(0, Iterator::count);
     eventually("the upload of the dump", || {
-        let has_begun = !programs_of(&manager, "--stdin").is_empty() && count_locks() > 0;
-        has_begun.then_some(()).ok_or_else(String::new)
+        fs::metadata(&begun).map_err(|error| error.to_string())
     });
+    assert_eq!(count_locks(), 1);
+    assert!(!restic_of(&manager).is_empty());
 
     manager.kill();
     init.kill().ok();
     init.wait().expect("it was started");
 
     eventually("the end of restic and rclone", || {
-        let running = programs_of(&manager, "restic");
+        let running = restic_of(&manager);
         running.is_empty().then_some(()).ok_or_else(|| format!("{running:?}"))
     });
     assert_eq!(count_locks(), 0);
@@ -188,10 +192,7 @@ fn second_restore_on_a_node_waits_for_its_turn() {
     assert_eq!([scene.row("shop"), scene.row("blog")], ["old", "old"]);
 }
 
-/// Returns the processes that run in the state directory of a daemon, and have this argument.
-fn programs_of(daemon: &Daemon, argument: &str) -> Vec<i32> {
-    let mut found = processes_in(&daemon.state());
-    let with_argument = processes(|words| words.contains(&argument));
-    found.retain(|id| with_argument.contains(id));
-    found
+/// Returns the processes of restic and rclone, which run in private folders of the daemon.
+fn restic_of(daemon: &Daemon) -> Vec<i32> {
+    processes_in(&daemon.state().join("worker/restic"))
 }
