@@ -16,6 +16,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("node/containers/src/images/mod.rs", 1, "one pull, which is repeated after a panic"),
     ("node/containers/src/streams/log_rotation.rs", 1, "one probe, whose caller repeats a panic"),
     ("node/containers/src/stop_guard.rs", 1, "logs a panic and begins again"),
+    ("node/executor/src/volumes/mirror/store.rs", 1, "one deletion, which a sweep repeats"),
     ("node/processes/src/exec.rs", 1, "only waits for a process"),
     ("node/processes/src/logs/writes.rs", 1, "the next reader replaces it if it has ended"),
     ("node/transport/src/incoming/mod.rs", 1, "one handshake"),
