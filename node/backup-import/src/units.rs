@@ -169,9 +169,9 @@ mod tests {
     fn service_with_commands_or_settings_of_its_own_is_noticed() {
         for (drop_in, expected) in [
             ("Nice=10", None),
-            ("ExecStartPre=/root/dump-all", Some("ExecStartPre")),
-            ("ExecStart=\nExecStart=/root/wrapper", Some("ExecStart")),
-            ("EnvironmentFile=/root/keys", Some("EnvironmentFile")),
+            ("ExecStartPre=/opt/dump-all", Some("ExecStartPre")),
+            ("ExecStart=\nExecStart=/opt/wrapper", Some("ExecStart")),
+            ("EnvironmentFile=/opt/keys", Some("EnvironmentFile")),
         ] {
             let unit = format!("User=root\nExecStart=/usr/local/bin/swarm-backup run\n{drop_in}");
 
