@@ -7,7 +7,7 @@ use protocol::{
     backups::repository_name,
     swarm::{
         BackupSet, BackupSetSummary, BackupStanding, BackupSummary, ClusterSummary, Problem,
-        ProblemSubject,
+        ProblemSubject, UnsavedMounts,
         backup_set::Kind as SetKind,
         problem::{Cause, Severity},
         problem_subject::Kind,
@@ -64,6 +64,7 @@ pub(crate) fn problems(summary: &ClusterSummary, now: i64) -> Vec<Problem> {
 
     found.extend(missing_backups(&backups.sets, now));
     found.extend(backups.sets.iter().filter(|set| set.is_neglected).map(neglected_repository));
+    found.extend(backups.unsaved_mounts.iter().map(incomplete_backup));
 
     let expects_script = summary.backup_due_at != 0;
     if !expects_script {
@@ -123,7 +124,7 @@ fn failed_backup(set: &BackupSetSummary, now: i64) -> Problem {
         remedy: "remove the cause that `swarmctl backup ls` shows, and run `swarmctl backup run`"
             .to_owned(),
     };
-    with_detail(draft.about(subject_of(set)), &set.failure)
+    with_detail(draft.about(subject_of(set.kind(), &set.name)), &set.failure)
 }
 
 fn overdue_backup(set: &BackupSetSummary) -> Problem {
@@ -135,7 +136,7 @@ fn overdue_backup(set: &BackupSetSummary) -> Problem {
         remedy: "see what it waits for with `swarmctl backup ls`, or run `swarmctl backup run`"
             .to_owned(),
     };
-    draft.about(subject_of(set))
+    draft.about(subject_of(set.kind(), &set.name))
 }
 
 fn last_backup(set: &BackupSetSummary) -> String {
@@ -156,7 +157,20 @@ fn neglected_repository(set: &BackupSetSummary) -> Problem {
         ),
         remedy: "remove the cause, such as a full destination; the leader keeps trying".to_owned(),
     };
-    with_detail(draft.about(subject_of(set)), &set.cleaning_failure)
+    with_detail(draft.about(subject_of(set.kind(), &set.name)), &set.cleaning_failure)
+}
+
+fn incomplete_backup(unsaved: &UnsavedMounts) -> Problem {
+    let draft = Draft {
+        cause: Cause::BackupIncomplete,
+        severity: Severity::Warning,
+        condition: "data not saved",
+        reason: format!("no backup includes {}", first_names(&unsaved.mounts)),
+        remedy: "keep such data in a named volume or in the project folder; if you save it yourself or do not \
+                 need it, run `swarmctl backup update --saved-elsewhere-add VOLUME_OR_PATH`"
+            .to_owned(),
+    };
+    draft.about(subject_of(unsaved.kind(), &unsaved.name))
 }
 
 fn only_reading(standing: BackupStanding) -> Option<Problem> {
@@ -233,14 +247,14 @@ fn running_timer((node, obstacle): (&String, &String)) -> Problem {
 }
 
 /// A service does not get its own ID, because its tasks would then count as ill.
-fn subject_of(set: &BackupSetSummary) -> ProblemSubject {
-    let id = format!("backups/{}", repository_name(set.kind(), &set.name));
+fn subject_of(kind: SetKind, name: &str) -> ProblemSubject {
+    let id = format!("backups/{}", repository_name(kind, name));
 
-    match set.kind() {
+    match kind {
         SetKind::Cluster => subject::cluster(),
-        SetKind::Project => subject::project(&set.name),
-        SetKind::Service => subject::new(Kind::Service, &id, &set.name),
-        SetKind::Volume => subject::new(Kind::Cluster, &id, &set.name),
+        SetKind::Project => subject::project(name),
+        SetKind::Service => subject::new(Kind::Service, &id, name),
+        SetKind::Volume => subject::new(Kind::Cluster, &id, name),
     }
 }
 

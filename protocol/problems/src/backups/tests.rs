@@ -147,6 +147,18 @@ fn neglected_repository_hides_its_error_from_viewers() {
 }
 
 #[test]
+fn writable_mount_that_no_backup_includes_is_a_problem_of_its_project() {
+    let mounts = vec!["bind mount /srv/pg of service shop_db".into()];
+    let unsaved_mounts =
+        vec![UnsavedMounts { kind: SetKind::Project.into(), name: "shop".into(), mounts }];
+
+    let problem = only_problem(BackupSummary { unsaved_mounts, ..with_sets(vec![state()]) });
+
+    assert_eq!((problem.cause(), problem.severity()), (Cause::BackupIncomplete, Severity::Warning));
+    assert_eq!(problem.subject.unwrap().name, "shop");
+}
+
+#[test]
 fn timer_that_still_runs_is_explained() {
     let import_obstacles = [("a".to_owned(), "its key has a passphrase".to_owned())].into();
     let problem = only_problem(BackupSummary { import_obstacles, ..Default::default() });

@@ -5,6 +5,7 @@ use protocol::{
     state::BACKUP_SETTINGS_KEY,
     swarm::{
         BackupImport, BackupPolicy, BackupSet, BackupSetSummary, BackupSettings, BackupSummary,
+        UnsavedMounts,
     },
     wire::NodeRole,
 };
@@ -31,6 +32,7 @@ pub(super) fn summarize(view: &View) -> BackupSummary {
         has_destination: true,
         standing: settings.standing,
         sets: sets.collect(),
+        unsaved_mounts: view.all_states().filter_map(unsaved_mounts).collect(),
         ..summary
     }
 }
@@ -40,6 +42,12 @@ fn protected_projects_with_data(view: &View) -> Vec<String> {
         record.data.as_ref().is_some_and(|data| data.is_protected && !data.uses.is_empty())
     });
     projects.map(|(name, _)| name).collect()
+}
+
+fn unsaved_mounts(set: BackupSet) -> Option<UnsavedMounts> {
+    let mounts = Vec::from_iter(set.unsaved.iter().map(|mount| shortened(mount)));
+
+    (!mounts.is_empty()).then_some(UnsavedMounts { kind: set.kind, name: set.name, mounts })
 }
 
 /// Returns `None` for a set that needs no backup.
@@ -92,6 +100,22 @@ mod tests {
 
         assert!(!summary.has_destination);
         assert_eq!(summary.unsaved_projects, ["shop"]);
+    }
+
+    #[test]
+    fn set_with_only_unsaved_mounts_is_summarized_too() {
+        let set = BackupSet {
+            name: "shop".into(),
+            unsaved: vec!["/srv/pg".into()],
+            ..Default::default()
+        };
+
+        let summary = summary_after(|tx| {
+            tx.put_state(BACKUP_SETTINGS_KEY, &BackupSettings::default()).unwrap();
+            tx.put_state("project-shop", &set).unwrap();
+        });
+
+        assert_eq!(summary.unsaved_mounts[0].mounts, ["/srv/pg"]);
     }
 
     #[test]
