@@ -219,22 +219,31 @@ impl VolumeCalls {
     /// Waits briefly until the nodes have marked the copies of volumes that were just moved or chosen. Once a command
     /// has ended, its effect then survives the loss of all managers. The surveyor keeps trying after a timeout.
     pub(super) async fn wait_for_marks(&self, volumes: &[String]) {
-        self.wait_for_survey(volumes, generations::awaits_marks).await;
+        self.wait_for_survey(volumes, generations::awaits_marks, SURVEY_TIMEOUT).await;
     }
 
     /// Waits briefly until the ready nodes have reported their copies to a restored manager, so that a command which
     /// follows the start or the removal of a node is not refused for being early.
     pub(super) async fn wait_for_reports(&self, volumes: &[String]) {
+        self.wait_for_reports_up_to(volumes, SURVEY_TIMEOUT).await;
+    }
+
+    pub(super) async fn wait_for_reports_up_to(&self, volumes: &[String], limit: Duration) {
         let is_due = |view: &View, volume: &str| describe_due_report(view, volume).is_some();
-        self.wait_for_survey(volumes, is_due).await;
+        self.wait_for_survey(volumes, is_due, limit).await;
     }
 
     /// Waits until `is_due` holds for none of the volumes, or the time is up.
-    async fn wait_for_survey(&self, volumes: &[String], is_due: fn(&View, &str) -> bool) {
+    async fn wait_for_survey(
+        &self,
+        volumes: &[String],
+        is_due: fn(&View, &str) -> bool,
+        limit: Duration,
+    ) {
         let began = Instant::now();
         let is_awaited = |volume: &String| is_due(&self.store.view(), volume);
 
-        while began.elapsed() < SURVEY_TIMEOUT && volumes.iter().any(is_awaited) {
+        while began.elapsed() < limit && volumes.iter().any(is_awaited) {
             sleep(SURVEY_POLL_INTERVAL).await;
         }
     }

@@ -1,6 +1,6 @@
 //! Fills the volumes of a group from the archives of a backup or from snapshots of restic, and sends their tasks to them.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use actors_sessions::{
     exec::HoldLease,
@@ -29,6 +29,10 @@ use crate::{
 
 /// How many nodes are asked for their space, and how many unsuitable nodes an error names.
 const NODES_MAX: usize = 8;
+
+/// How long a restore job waits for the reports of nodes. A rebuild starts it while busy nodes are still joining and becoming
+/// managers, and they are asked about one project at a time.
+const JOB_REPORT_TIMEOUT: Duration = Duration::from_secs(180);
 
 const UNFINISHED_ADVICE: &str =
     "if a volume is filled already, its tasks wait for the others: repeat the command";
@@ -78,6 +82,9 @@ impl VolumeCalls {
         let restore = GroupRestore::new(&view, request.group.clone().unwrap_or_default())?;
 
         restore.homes.iter().try_for_each(|home| home.check_free(&view))?;
+        if !request.replace {
+            self.wait_for_reports_up_to(&restore.saved.names(), JOB_REPORT_TIMEOUT).await;
+        }
         self.place_group(request).await
     }
 
