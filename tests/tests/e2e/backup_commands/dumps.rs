@@ -19,6 +19,7 @@ fn only_a_whole_dump_is_listed_and_its_failure_spares_other_projects() {
     scene.changed_dump_reaches_the_service_and_replaces_no_task();
     scene.empty_dump_is_a_failure();
     scene.viewer_does_not_see_the_command();
+    scene.deployer_cannot_change_the_dump_of_a_host_process();
 }
 
 impl Scene<'_> {
@@ -61,5 +62,16 @@ impl Scene<'_> {
 
         assert!(service.contains("shop_db") && !service.contains("secret-word"), "{service}");
         assert_has(&self.fail("swarmctl --context eve.json backup env cluster"), "denied");
+    }
+
+    fn deployer_cannot_change_the_dump_of_a_host_process(&self) {
+        self.run("swarmctl cluster operator create ci --role deployer --output ci.json");
+        self.write(
+            "shop/compose.yaml",
+            &self.read("shop/compose.yaml").replace("secret-word", "other"),
+        );
+
+        assert_has(&self.fail("cd shop && swarmctl --context ../ci.json up -d"), "deployer");
+        assert_has(&self.run("swarmctl service inspect shop_db --format json"), "secret-word");
     }
 }
