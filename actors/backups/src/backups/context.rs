@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -21,7 +21,7 @@ use protocol::{
     swarm::{BackupKeys, RestoreJob},
 };
 use rand::rngs::StdRng;
-use tokio::time::sleep;
+use tokio::{sync::watch, time::sleep};
 
 use super::{
     logic::{self, plan::BackupPlan, records, refused},
@@ -46,10 +46,11 @@ pub struct BackupContext {
     environment: Environment,
     /// Counts the generators of random numbers, so that no two are equal.
     generators: Arc<AtomicU64>,
-    /// The IDs of the snapshots that had expired when this leader last saved the state of the cluster.
-    deletable_ids: Arc<Mutex<BTreeSet<String>>>,
+    /// The snapshots that had expired when this leader last saved the state of the cluster. The record at the destination
+    /// still lists the others, and a cluster that is rebuilt from that record needs them.
+    pub(super) deletable_ids: watch::Sender<BTreeSet<String>>,
     /// Making it reads all services for each volume, so it is kept until the store has changed.
-    plan: Arc<Mutex<Option<Arc<BackupPlan>>>>,
+    plan: watch::Sender<Option<Arc<BackupPlan>>>,
 }
 
 impl BackupContext {
@@ -66,29 +67,25 @@ impl BackupContext {
             storage,
             environment,
             generators: Arc::default(),
-            deletable_ids: Arc::default(),
-            plan: Arc::default(),
+            deletable_ids: watch::Sender::default(),
+            plan: watch::Sender::default(),
         }
-    }
-
-    /// Returns the expired snapshots that the record at the destination no longer lists. A cluster that is rebuilt from that
-    /// record needs the others.
-    pub(super) fn deletable_ids(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.deletable_ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns what the backups should contain, as of the last call of [`Self::forget_plan`] or later.
     pub(super) fn plan(&self) -> Arc<BackupPlan> {
-        let mut plan = self.plan.lock().unwrap_or_else(PoisonError::into_inner);
-        let make = || {
-            let view = self.store.view();
-            Arc::new(BackupPlan::of(&view, &logic::settings(&view).unwrap_or_default()))
-        };
-        plan.get_or_insert_with(make).clone()
+        if let Some(kept) = self.plan.borrow().clone() {
+            return kept;
+        }
+
+        let view = self.store.view();
+        let plan = Arc::new(BackupPlan::of(&view, &logic::settings(&view).unwrap_or_default()));
+        self.plan.send_replace(Some(plan.clone()));
+        plan
     }
 
     pub(super) fn forget_plan(&self) {
-        *self.plan.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        self.plan.send_replace(None);
     }
 
     pub(super) fn now(&self) -> i64 {

@@ -265,7 +265,7 @@ impl Run {
         let saved =
             self.context.storage.save_state(&self.repository, view).await.map_err(refused)?;
 
-        *self.context.deletable_ids() = expired_ids;
+        self.context.deletable_ids.send_replace(expired_ids);
         attempt.snapshot = Some(snapshot_of_file(saved, Kind::State, STATE_KEY, attempt));
         Ok(())
     }
@@ -416,7 +416,7 @@ impl Run {
     /// Deletes the expired snapshots. The marker is read again, because the uploads may have taken hours.
     async fn clean(&self) -> Result<(), Error> {
         let mut ids = self.stored_set().expired_ids;
-        ids.retain(|id| self.context.deletable_ids().contains(id));
+        ids.retain(|id| self.context.deletable_ids.borrow().contains(id));
 
         let cleaning = async {
             self.context.check_write_access(&self.settings).await?;
