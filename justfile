@@ -102,7 +102,7 @@ soak-setups:
 
 # 50 fixed seeds of each story.
 soak-stories:
-    for story in data writers copies engines automation images deployments restarts commands; do {{checked_sim}} --seeds 50 --story $story || exit; done
+    for story in data writers copies engines automation images deployments restarts commands backups; do {{checked_sim}} --seeds 50 --story $story || exit; done
 
 # Builds `swarmd` and `swarmctl` of a release, once, and prints their folder: `just released a536225`.
 released release=last_release:

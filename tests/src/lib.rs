@@ -5,6 +5,7 @@
 
 pub mod application;
 pub mod automation;
+pub mod backups;
 pub mod cargo;
 pub mod checkers;
 pub mod clock;

@@ -4,7 +4,7 @@ use std::{panic::catch_unwind, thread, time::Duration};
 
 use clap::ValueEnum;
 
-use crate::{automation, commands, data, deployments, images, run::wall_clock};
+use crate::{automation, backups, commands, data, deployments, images, run::wall_clock};
 
 /// The subject of a simulation without a plan of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -27,6 +27,8 @@ pub enum Story {
     Restarts,
     /// `stop`, `start`, `restart` and `down`, whose client is killed and whose leader crashes.
     Commands,
+    /// Backups and restores, a replaced node, and a cluster that is rebuilt beside itself.
+    Backups,
 }
 
 impl Story {
@@ -42,6 +44,7 @@ impl Story {
             Self::Deployments => deployments::run(seed),
             Self::Restarts => data::lasting::run(seed),
             Self::Commands => commands::run(seed),
+            Self::Backups => _ = backups::run(seed),
         });
 
         // A violation is a panic. Its message is a `&str` if it is a literal, and a `String` if it

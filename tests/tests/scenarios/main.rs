@@ -2,6 +2,7 @@
 
 mod agents;
 mod automation;
+mod backups;
 mod certificates;
 mod damaged_logs;
 mod data;
