@@ -86,7 +86,7 @@ fn remaining_nodes_take_over_and_all_that_is_missing_is_named() {
         "swarmctl backup update --saved-elsewhere-add cache
         swarmctl node pause a; swarmctl node pause c
         swarmctl service create --name cache --wait --sticky require --mount source=cache,target=/cache \
-            --resolve-image never busybox:1 /bin/busybox sleep 10000
+            busybox:1 /bin/busybox sleep 10000
         swarmctl node activate a; swarmctl node activate c",
     );
     site.power_off("b");
