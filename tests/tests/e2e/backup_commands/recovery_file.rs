@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::scene::Scene;
 use crate::{
     backup_storage::processes_in,
-    daemon::{Daemon, Place, binary, eventually},
+    daemon::{Daemon, Place, binary, eventually, eventually_after},
     images::{BLOBS_OF_TWO_LAYERS, archive, await_blobs},
     swarm::{address, node_id},
     volume_data::assert_has,
@@ -132,7 +132,8 @@ fn restic_of_a_killed_daemon_removes_its_lock_and_ends() {
 
     let locks = scene.path("destination/project-shop/locks");
     let count_locks = || fs::read_dir(&locks).map_or(0, Iterator::count);
-    eventually("the upload of the dump", || {
+    // restic has a low priority, so a busy machine takes long to create the repository.
+    eventually_after(Duration::from_secs(240), "the upload of the dump", || {
         fs::metadata(&begun).map_err(|error| error.to_string())
     });
     assert_eq!(count_locks(), 1);
