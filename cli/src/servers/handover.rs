@@ -164,11 +164,21 @@ pub(super) async fn active_services(client: &mut Client) -> Result<Vec<ServiceSu
     Ok(services)
 }
 
-/// Waits until some services run. Fails with the reason of each that does not.
+/// Waits until some services run, and names those that have started without their data. Fails with the reason of each that
+/// does not run.
 pub(super) async fn await_services(
     client: &Client,
     services: &[ServiceSummary],
 ) -> Result<(), Error> {
+    // No restore replaces what such a service has written since.
+    let begun_anew = services.iter().filter(|service| !service.data_left_behind.is_empty());
+    text::findings::print_all(&Vec::from_iter(begun_anew.map(|service| {
+        let finding =
+            FindingCode::DataLeftBehind.of_service(&service.name, &service.data_left_behind);
+        finding
+            .with_remedy("`swarmctl restore --at TIME` goes back to a snapshot of the earlier data")
+    })));
+
     if !services.is_empty() {
         text::report_line("Waiting until the services run");
     }

@@ -87,10 +87,16 @@ fn remaining_nodes_take_over_and_all_that_is_missing_is_named() {
         swarmctl node pause a; swarmctl node pause c
         swarmctl service create --name cache --wait --sticky require --mount source=cache,target=/cache \
             busybox:1 /bin/busybox sleep 10000
+        swarmctl service create --name metrics --wait --sticky prefer --mount source=metrics,target=/data \
+            busybox:1 /bin/busybox sleep 10000
         swarmctl node activate a; swarmctl node activate c",
     );
     site.power_off("b");
     site.await_down("b");
+
+    eventually("a start without the data", || {
+        site.try_run("swarmctl cluster status --format json | grep data_left_behind")
+    });
 
     let replace = printed(&site.refused("swarmctl cluster status"), "node replace") + " --yes";
     let refusal = site.refused(&replace);
@@ -101,6 +107,7 @@ fn remaining_nodes_take_over_and_all_that_is_missing_is_named() {
     let report = site.refused(&format!("{replace} --accept volume-empty"));
     eprintln!("{report}");
     assert_has(&report, "cannot start without /srv/docs/html");
+    assert_has(&report, "`swarmctl restore --at TIME` goes back");
     assert_has(&report, "two managers remain");
     assert_has(&report, "b is replaced, but not all of its services run: service docs_app");
 
