@@ -3,24 +3,49 @@
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
 use actors_agent::agent::traits::{StorageError, TransferOutput, TransferResponse};
+use node_os::free_space::check_beside_log;
 use node_restic::{Programs, Relay};
 use protocol::swarm::{ArchivePart, SnapshotReport, SnapshotSource};
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
-    time::Instant,
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch},
+    time::{Instant, timeout},
 };
 
 use super::{
     archive,
     carrier::{ended_call, of_restic, relayed, reporting},
+    mirror::MirrorStore,
     staging::{on_disk, sync, take_turn},
 };
 
 /// The folder in the staging directory into which restic restores.
 const RESTORED: &str = "snapshot";
+
+/// How often the free space is checked while data arrives.
+const ROOM_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The restores of snapshots that run, or wait for their turn. Clones share it.
+#[derive(Clone, Default)]
+pub(super) struct SnapshotRestores(watch::Sender<()>);
+
+/// Counts as one of the [`SnapshotRestores`] until it is dropped.
+pub(super) struct CountedRestore {
+    _receiver: watch::Receiver<()>,
+}
+
+impl SnapshotRestores {
+    pub(super) fn add(&self) -> CountedRestore {
+        CountedRestore { _receiver: self.0.subscribe() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.receiver_count() == 0
+    }
+}
 
 /// What the leader sends for a volume.
 pub(super) struct Delivery<'d> {
@@ -53,7 +78,16 @@ impl Delivery<'_> {
 
     /// Writes all files to the disk, in or below an empty directory. Returns the folder that has them, once the leader has
     /// agreed that it may replace the volume.
-    pub(super) async fn fill(self, staging: &Path) -> Result<PathBuf, StorageError> {
+    pub(super) async fn fill(
+        self,
+        staging: &Path,
+        mirrors: &MirrorStore,
+    ) -> Result<PathBuf, StorageError> {
+        let size = if self.snapshot.is_some() { Size::Unknown } else { Size::Measured };
+        watching_room(staging, mirrors, size, self.write_files(staging)).await
+    }
+
+    async fn write_files(self, staging: &Path) -> Result<PathBuf, StorageError> {
         match self.snapshot {
             Some(snapshot) => Box::pin(snapshot.restore(self.parts, staging)).await,
             None => {
@@ -63,6 +97,47 @@ impl Delivery<'_> {
             }
         }
     }
+}
+
+/// What is known about the space that arriving data will take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Size {
+    Measured,
+    /// restic 0.14 fills the holes of files, and a restore that has waited for its turn has less room than was measured.
+    Unknown,
+}
+
+/// Runs `writing`, and holds it up while idle mirrors make room for it. Data of an unknown size must leave the reserve for the log.
+pub(super) async fn watching_room<T>(
+    staging: &Path,
+    mirrors: &MirrorStore,
+    size: Size,
+    writing: impl Future<Output = Result<T, StorageError>>,
+) -> Result<T, StorageError> {
+    let mut writing = Box::pin(writing);
+
+    loop {
+        let has_made_room = mirrors.give_way().await;
+        if size == Size::Unknown && !has_made_room {
+            check_reserve(staging).await?;
+        }
+
+        if let Ok(written) = timeout(ROOM_INTERVAL, &mut writing).await {
+            return written;
+        }
+    }
+}
+
+async fn check_reserve(staging: &Path) -> Result<(), StorageError> {
+    let checked = on_disk(staging, |staging| Ok(check_beside_log(staging, 0))).await?;
+
+    checked.map_err(|reserve| {
+        StorageError(format!(
+            "the restore would leave less than {} MiB free on the disk of {}: free some space there",
+            reserve >> 20,
+            staging.parent().unwrap_or(staging).display()
+        ))
+    })
 }
 
 impl SnapshotDelivery<'_> {

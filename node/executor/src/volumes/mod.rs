@@ -16,6 +16,7 @@ mod sent_image;
 mod snapshot;
 mod staging;
 mod transfer;
+mod unchanged;
 mod usage;
 
 use std::{
@@ -38,9 +39,9 @@ use protocol::{
     },
     wire::VolumeAssignment,
 };
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc};
 
-use self::{mirror::MirrorStore, usage::VolumeMeter};
+use self::{delivery::SnapshotRestores, mirror::MirrorStore, usage::VolumeMeter};
 use super::{
     ClusterVolumes, ExecutorKind, ProcessExecutor,
     docker::{DockerExecutor, EngineVolumes},
@@ -65,8 +66,7 @@ pub struct NodeVolumes {
     mirrors: MirrorStore,
     /// `None` on a node that handles no snapshots.
     restic: Option<Programs>,
-    /// Each restore of a snapshot holds a receiver, also while it waits for its turn.
-    snapshot_restores: watch::Sender<()>,
+    snapshot_restores: SnapshotRestores,
 }
 
 impl NodeVolumes {
@@ -97,7 +97,7 @@ impl NodeVolumes {
             pausing: Arc::new(Semaphore::new(1)),
             mirrors: MirrorStore::new(mirror_folder),
             restic: None,
-            snapshot_restores: watch::Sender::new(()),
+            snapshot_restores: SnapshotRestores::default(),
         }
     }
 

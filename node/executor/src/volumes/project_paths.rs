@@ -122,7 +122,7 @@ impl NodeVolumes {
         let staging = StagingGuard { path: path.with_file_name(STAGING_FOLDER), turn: Some(turn) };
 
         on_disk(&staging.path, create_empty).await?;
-        let unpacked = delivery.fill(&staging.path).await?;
+        let unpacked = delivery.fill(&staging.path, &self.mirrors).await?;
 
         let content = if original.is_file { &unpacked.join(FILE_NAME) } else { &unpacked };
         if let Some(file) = self.journaled_file(content) {

@@ -23,10 +23,7 @@ use super::{
     NodeVolumes,
     delivery::Delivery,
     project_paths, sent_image,
-    staging::{
-        StagingGuard, available_bytes, create_empty, delete, failed, on_disk, rename, sync,
-        take_turn,
-    },
+    staging::{StagingGuard, create_empty, delete, failed, on_disk, rename, sync, take_turn},
     transfer::check_unused,
 };
 
@@ -46,20 +43,26 @@ impl NodeVolumes {
     /// not exist yet, so the space is measured in a staging directory on the same file system.
     pub(super) async fn free_bytes(&self, volume: &LocalVolume) -> Result<u64, StorageError> {
         if let Some(original) = &volume.project_path {
-            return on_disk(original.path.as_ref(), project_paths::free_bytes).await;
+            return self.room_at(original.path.as_ref()).await;
         }
 
         // Files in the volume are no obstacle yet, because the transfer may set them aside.
         self.inspect_target(volume).await?;
 
         // A second restore must get as far as waiting for its turn. It then removes the temporary volume.
-        if self.snapshot_restores.receiver_count() > 0 {
+        if !self.snapshot_restores.is_empty() {
             let incoming = self.create(&volume.executor, INCOMING, &BTreeMap::new()).await?;
-            return on_disk(&incoming, project_paths::free_bytes).await;
+            return self.room_at(&incoming).await;
         }
 
-        let measure = async |staging: &Path| on_disk(staging, available_bytes).await;
+        let measure = async |staging: &Path| self.room_at(staging).await;
         self.with_staging(volume, take_turn(&self.receiving).await?, measure).await
+    }
+
+    /// Idle mirrors count as free, because they are deleted as the data arrives.
+    async fn room_at(&self, path: &Path) -> Result<u64, StorageError> {
+        let free = on_disk(path, project_paths::free_bytes).await?;
+        Ok(free.saturating_add(self.mirrors.idle_bytes_beside(path).await))
     }
 
     /// Fills a volume. If the volume has files, they move to a new volume called
@@ -70,7 +73,7 @@ impl NodeVolumes {
         aside_name: Option<&str>,
         delivery: Delivery<'_>,
     ) -> Result<Option<LocalVolume>, StorageError> {
-        let _restore = delivery.snapshot.is_some().then(|| self.snapshot_restores.subscribe());
+        let _restore = delivery.snapshot.is_some().then(|| self.snapshot_restores.add());
 
         if let Some(original) = &volume.project_path {
             return self.restore_path(original, aside_name, delivery).await;
@@ -81,7 +84,7 @@ impl NodeVolumes {
 
         let unpack_and_install = async |staging: &Path| {
             self.copy_owner_and_mode(volume, staging).await?;
-            let content = delivery.fill(staging).await?;
+            let content = delivery.fill(staging, &self.mirrors).await?;
             self.install(&content, volume, aside_name).await
         };
         self.with_staging(volume, turn, unpack_and_install).await

@@ -1,6 +1,16 @@
 //! Carries out the leader's order to store volumes as a snapshot of restic.
 
-use std::{future::pending, path::PathBuf, slice, time::Duration};
+use std::{
+    future::pending,
+    io,
+    path::{Path, PathBuf},
+    slice,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use actors_agent::agent::traits::{StorageError, TransferOutput, TransferResponse};
 use node_restic::{Relay, VanishedFiles};
@@ -19,6 +29,8 @@ use super::{
     mirror::{Afterwards, Capture, CaptureError, Obstacle, Progress, Writers},
     staging::on_disk,
     transfer::check_unused,
+    unchanged::{ChangeTime, TopFolder, find_change},
+    usage::is_plain,
 };
 
 /// What restic reads for an order.
@@ -28,6 +40,8 @@ struct Sources {
     folders: Vec<SourceFolder>,
     /// They keep their mirrors unchanged.
     captures: Vec<Capture>,
+    /// Those of the volumes that are read in their place.
+    tops: Vec<TopFolder>,
 }
 
 struct SourceFolder {
@@ -56,10 +70,6 @@ impl Sources {
             None => pending().await,
         }
     }
-
-    fn has_volume_in_place(&self) -> bool {
-        self.folders.iter().any(|folder| folder.bytes.is_none())
-    }
 }
 
 impl NodeVolumes {
@@ -75,6 +85,7 @@ impl NodeVolumes {
         programs.check_restic().await.map_err(of_restic)?;
         let relay = Relay::open(programs, &order.password).map_err(of_restic)?;
 
+        let start = ChangeTime::now();
         let progress = Progress::default();
         let preparing = Box::pin(self.prepare_sources(order, &progress));
         let sources = match reporting(output, || progress.count(), preparing).await? {
@@ -95,9 +106,10 @@ impl NodeVolumes {
             error = sources.await_full_disk() => return Err(error),
         };
 
-        // A container outside the cluster may have started meanwhile. The leader needs the ID to delete the snapshot.
+        // The leader needs the ID to delete the snapshot.
         if order.writers() == OrderedWriters::Stopped
-            && let Err(StorageError(defect)) = self.check_all_unused(&order.volumes).await
+            && let Err(StorageError(defect)) =
+                Box::pin(self.check_undisturbed(&order.volumes, &sources, start, output)).await
         {
             report.defect = defect;
         }
@@ -120,21 +132,14 @@ impl NodeVolumes {
             }
         };
 
-        // At night, the leader would answer a lack of room with a stop for the whole upload.
-        let is_nightly = longest > BRIEF_PAUSE_MAX;
-        let afterwards = if is_nightly { Afterwards::KeepIfRoom } else { Afterwards::Keep };
+        // At night, the leader would answer a lack of room with a stop for the whole upload. Running writers leave no other way
+        // at all: restic opens files by their full paths, which a task could lead out of its volume with a link.
+        let borrows_room = longest > BRIEF_PAUSE_MAX || writers == Writers::Running;
+        let afterwards = if borrows_room { Afterwards::KeepIfRoom } else { Afterwards::Keep };
 
-        match self.capture(volumes, writers, afterwards, progress).await {
-            Ok(capture) => {
-                let mut sources = Sources::default();
-                sources.add_capture(capture);
-                Ok(sources)
-            }
-            Err(CaptureError::Obstacle(_)) if writers == Writers::Running => {
-                self.sources_in_place(volumes, progress).await
-            }
-            Err(error) => Err(error),
-        }
+        let mut sources = Sources::default();
+        sources.add_capture(self.capture(volumes, writers, afterwards, progress).await?);
+        Ok(sources)
     }
 
     /// Copies only the single files, which need a folder around them and their journals.
@@ -147,15 +152,53 @@ impl NodeVolumes {
 
         for volume in volumes {
             let found = self.find_existing(volume).await?;
-            if found.project_path.is_some_and(|path| path.is_file) {
+            if found.project_path.as_ref().is_some_and(|path| path.is_file) {
                 let file = slice::from_ref(volume);
                 let copying = self.capture(file, Writers::Running, Afterwards::Discard, progress);
                 sources.add_capture(Box::pin(copying).await?);
             } else {
+                sources.tops.extend(TopFolder::of(volume, &found).await?);
                 sources.folders.push(SourceFolder { path: found.path.into(), bytes: None });
             }
         }
         Ok(sources)
+    }
+
+    /// Fails if the volumes of a stop have not been at rest since `start`. Other programs than its tasks may write to the folder
+    /// of a project, and a file server has a clock of its own, so the times in those two are not compared.
+    async fn check_undisturbed(
+        &self,
+        volumes: &[LocalVolume],
+        sources: &Sources,
+        start: ChangeTime,
+        output: &TransferOutput,
+    ) -> Result<(), StorageError> {
+        // A container outside the cluster may have started meanwhile.
+        self.check_all_unused(volumes).await?;
+        for top in &sources.tops {
+            top.check().await?;
+        }
+
+        let visited = Arc::new(AtomicU64::new(0));
+        for volume in volumes.iter().filter(|volume| volume.project_path.is_none()) {
+            let found = self.find_existing(volume).await?;
+            if !is_plain(&found) {
+                continue;
+            }
+
+            let counter = visited.clone();
+            let search =
+                move |folder: &Path| find_change(folder, start, &counter).map_err(io::Error::from);
+            let searching = on_disk(Path::new(&found.path), search);
+            let count = || visited.load(Ordering::Relaxed);
+
+            if let Some(changed) = reporting(output, count, searching).await?? {
+                return Err(StorageError(format!(
+                    "another program has changed {changed:?} during the upload: stop that program"
+                )));
+            }
+        }
+        Ok(())
     }
 
     async fn check_all_unused(&self, volumes: &[LocalVolume]) -> Result<(), StorageError> {
@@ -179,10 +222,8 @@ async fn upload(
         paths.push(on_disk(&folder.path, |path| path.canonicalize()).await?);
     }
 
-    let may_change = order.writers() == OrderedWriters::Running && sources.has_volume_in_place();
-    let vanished_files = if may_change { VanishedFiles::Expected } else { VanishedFiles::Defect };
     let parent_id = Some(&*order.parent_id).filter(|id| !id.is_empty());
-    let saving = Box::pin(relay.save(&paths, parent_id, vanished_files));
+    let saving = Box::pin(relay.save(&paths, parent_id, VanishedFiles::Defect));
     let snapshot = relayed(relay, parts, output, saving).await?;
 
     // Measuring is quick now, because restic has just walked the folders.

@@ -17,7 +17,7 @@ use tokio::{
 use walkdir::{WalkDir, os::unix::MetadataExt};
 
 /// How many descriptors one walk holds. A container decides how deep its folders are.
-const OPEN_FOLDERS_MAX: usize = 10;
+pub(super) const OPEN_FOLDERS_MAX: usize = 10;
 
 /// How long a node reads folders for one listing. What is not read by then is reported as partial.
 const READING_TIME: Duration = Duration::from_secs(3);

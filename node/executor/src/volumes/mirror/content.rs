@@ -17,7 +17,8 @@ use super::{effort::Effort, fault::Fault};
 /// Two chunks fit into the cache of a processor.
 const CHUNK_BYTES: u64 = 128 << 10;
 
-/// Updates `copy` to the first `size` bytes of `source`. Returns whether any of them differed.
+/// Updates `copy` to the first `size` bytes of `source`. If the source shrinks meanwhile, so does the copy.
+/// Returns whether any byte differed.
 pub(super) fn update_content(
     source: &File,
     size: u64,
@@ -46,7 +47,16 @@ pub(super) fn update_content(
 
         update.clear(position..data.start).map_err(Fault::of_mirror)?;
         position = data.end;
-        update.copy_range(data)?;
+        if !update.copy_range(data)? {
+            return Ok(true);
+        }
+    }
+
+    // What is cut off looks like a hole.
+    let present_size = source.metadata().map_err(Fault::of_source)?.len();
+    if present_size < size {
+        copy.set_len(present_size).map_err(Fault::of_mirror)?;
+        return Ok(true);
     }
     Ok(update.has_differed)
 }
@@ -96,16 +106,18 @@ impl ContentUpdate<'_> {
         Ok(true)
     }
 
-    fn copy_range(&mut self, range: Range<u64>) -> Result<(), Fault> {
+    /// Returns false if the source has ended within the range. The copy then ends there too.
+    fn copy_range(&mut self, range: Range<u64>) -> Result<bool, Fault> {
         for chunk in chunks(range) {
             let length = chunk.end - chunk.start;
             self.effort.advance(length)?;
 
             let wanted = &mut self.wanted[..length as usize];
-            match self.source.read_exact_at(wanted, chunk.start) {
-                // The file has shrunk, which its next stamp shows.
-                Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(()),
-                read => read.map_err(Fault::of_source)?,
+            let count = read_up_to(self.source, wanted, chunk.start).map_err(Fault::of_source)?;
+            if count < wanted.len() {
+                self.copy.set_len(chunk.start).map_err(Fault::of_mirror)?;
+                self.copy.write_all_at(&wanted[..count], chunk.start).map_err(Fault::of_mirror)?;
+                return Ok(false);
             }
 
             if chunk.end <= self.earlier_size {
@@ -120,8 +132,23 @@ impl ContentUpdate<'_> {
             self.effort.check_room(length)?;
             self.copy.write_all_at(wanted, chunk.start).map_err(Fault::of_mirror)?;
         }
-        Ok(())
+        Ok(true)
     }
+}
+
+/// Fills a buffer unless the file ends before. Returns how many bytes it has read.
+fn read_up_to(file: &File, buffer: &mut [u8], start: u64) -> io::Result<usize> {
+    let mut count = 0;
+
+    while count < buffer.len() {
+        match file.read_at(&mut buffer[count..], start + count as u64) {
+            Ok(0) => break,
+            Ok(more) => count += more,
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(count)
 }
 
 fn chunks(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
@@ -140,4 +167,58 @@ fn next_data(file: &File, range: Range<u64>) -> io::Result<Range<u64>> {
     // A task may have punched a hole there in between, and the caller has to get on.
     let end = find(SeekFrom::Hole(start))?.max(start + 1).min(range.end);
     Ok(start..end)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Seek;
+
+    use super::*;
+    use crate::volumes::mirror::{Progress, room::Reserve};
+
+    const EARLIER: &str = "rows of an earlier capture";
+
+    fn file_with(text: &str) -> File {
+        let file = tempfile::tempfile().unwrap();
+        file.write_all_at(text.as_bytes(), 0).unwrap();
+        file
+    }
+
+    fn text_of(mut file: &File) -> String {
+        file.rewind().unwrap();
+        io::read_to_string(file).unwrap()
+    }
+
+    fn effort() -> Effort {
+        Effort::new(std::env::temp_dir(), Reserve::ForLog, Progress::default())
+    }
+
+    #[test]
+    fn file_that_has_shrunk_before_it_is_read_gets_no_padding() {
+        let copy = file_with(EARLIER);
+
+        let size = EARLIER.len() as u64;
+        assert!(update_content(&file_with("new"), size, &copy, &effort()).unwrap());
+
+        assert_eq!(text_of(&copy), "new");
+    }
+
+    #[test]
+    fn file_that_shrinks_while_it_is_read_keeps_no_earlier_bytes() {
+        let (source, copy, effort) = (file_with("new"), file_with(EARLIER), effort());
+        let earlier_size = EARLIER.len() as u64;
+        let mut update = ContentUpdate {
+            source: &source,
+            copy: &copy,
+            effort: &effort,
+            earlier_size,
+            wanted: vec![0; EARLIER.len()],
+            present: vec![0; EARLIER.len()],
+            has_differed: false,
+        };
+
+        assert!(!update.copy_range(0..earlier_size).unwrap());
+
+        assert_eq!(text_of(&copy), "new");
+    }
 }

@@ -126,4 +126,6 @@ impl ListingFile {
 pub(super) struct Index {
     pub(super) listings: ListingFile,
     pub(super) top: Record,
+    /// The space that the files take.
+    pub(super) bytes: u64,
 }

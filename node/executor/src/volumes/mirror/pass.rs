@@ -99,7 +99,7 @@ pub(super) fn run_pass(
         has_changed: tally.has_changed.into_inner(),
         was_disturbed: tally.was_disturbed.into_inner(),
     };
-    Ok((Index { listings, top }, report))
+    Ok((Index { listings, top, bytes: report.bytes }, report))
 }
 
 /// Deletes the copies in [`LINKS`] that have lost all their other names.

@@ -5,10 +5,13 @@ use std::path::Path;
 use node_os::free_space::check_beside_log;
 use rustix::fs::statvfs;
 
+/// A tenth of the inodes stays free for the log and for the tasks, but no more than this.
+const RESERVED_INODES_MAX: u64 = 100_000;
+
 /// What a mirror has to leave free on its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reserve {
-    /// For a mirror that is deleted after its use: the space that the log of a manager needs.
+    /// For a mirror that is deleted after its use: the space that the log of a manager needs, and some inodes.
     ForLog,
     /// For a mirror that stays: that space, and at least a fifth of the bytes and of the inodes.
     Fifth,
@@ -18,7 +21,10 @@ impl Reserve {
     /// Whether the disk of an existing folder keeps this reserve after it has taken more bytes.
     pub(super) fn allows(self, folder: &Path, bytes: u64) -> bool {
         check_beside_log(folder, bytes).is_ok()
-            && (self == Self::ForLog || keeps_fifth_free(folder, bytes))
+            && match self {
+                Self::ForLog => keeps_some_inodes(folder),
+                Self::Fifth => keeps_fifth_free(folder, bytes),
+            }
     }
 }
 
@@ -34,6 +40,11 @@ impl Capacity {
         let total = self.used.saturating_add(self.available);
         total == 0 || self.available >= (total / 5).saturating_add(added)
     }
+}
+
+/// A file system without a limit reports no inodes at all.
+fn keeps_some_inodes(folder: &Path) -> bool {
+    statvfs(folder).is_ok_and(|disk| disk.f_ffree >= (disk.f_files / 10).min(RESERVED_INODES_MAX))
 }
 
 fn keeps_fifth_free(folder: &Path, added_bytes: u64) -> bool {

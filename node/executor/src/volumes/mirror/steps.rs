@@ -2,6 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use actors_agent::agent::traits::StorageError;
 use node_containers::{EngineVolumes, pause::PausedWriters};
 use protocol::{local_volume::DOCKER, project_path::FILE_NAME, swarm::LocalVolume};
 use tokio::{
@@ -17,7 +18,7 @@ use super::{
     set::MirrorSet,
     trust::{QuietInstant, TICK_MAX},
 };
-use crate::volumes::NodeVolumes;
+use crate::volumes::{NodeVolumes, unchanged::TopFolder};
 
 /// What a pause is expected to take beyond twice the time of the pass before it.
 const PAUSE_MARGIN: Duration = Duration::from_secs(2);
@@ -28,6 +29,9 @@ const SETTLE_DELAY: Duration = Duration::from_millis(100);
 
 /// How often a volume without users is read, until a pass finds no change.
 const UNUSED_PASSES_MAX: usize = 3;
+
+/// How long a capture waits for its mirrors. A pass that is stuck in the kernel, as on a lost file server, never frees them.
+const MIRROR_TIMEOUT: Duration = Duration::from_mins(10);
 
 const WAIT_TICK: Duration = Duration::from_secs(1);
 
@@ -54,11 +58,20 @@ impl NodeVolumes {
         progress: &Progress,
     ) -> Result<Capture, CaptureError> {
         let found = self.find_all(volumes).await?;
+        let mut tops = Vec::new();
+        for (ordered, found) in volumes.iter().zip(&found) {
+            tops.extend(TopFolder::of(ordered, found).await?);
+        }
+
         let opening = MirrorSet::open(&self.mirrors, found, afterwards, progress);
-        let set = while_counting(progress, opening).await?;
+        let opened = while_counting(progress, timeout(MIRROR_TIMEOUT, opening)).await;
+        let set = opened.map_err(|_| mirror_in_use())??;
 
         let mut run = CaptureRun { node: self, set, progress };
         let LastPass { reports, pause } = Box::pin(run.update(volumes, writers)).await?;
+        for top in &tops {
+            top.check().await?;
+        }
 
         let mirrors = run.set.finish().await?;
         let mut volumes = Vec::new();
@@ -269,6 +282,15 @@ impl<'r> CaptureRun<'r> {
     }
 }
 
+/// It is no obstacle, because the leader would answer that with a stop.
+fn mirror_in_use() -> StorageError {
+    StorageError(format!(
+        "an earlier backup still uses the copy of the data after {} minutes: wait for its end, or \
+         check that the disk or the file server of the data answers",
+        MIRROR_TIMEOUT.as_secs() / 60
+    ))
+}
+
 fn is_single_file(volume: &LocalVolume) -> bool {
     volume.project_path.as_ref().is_some_and(|mounted| mounted.is_file)
 }
@@ -290,7 +312,7 @@ fn layout(volume: &LocalVolume, journals: Vec<PathBuf>) -> Layout {
     layout
 }
 
-/// Shows the leader that a capture is alive while it waits for others, each of which has a limit of its own.
+/// Shows the leader that a capture is alive while it waits for others. The leader then never gives up, so `wait` must have a limit.
 async fn while_counting<T>(progress: &Progress, wait: impl Future<Output = T>) -> T {
     let count = async {
         loop {

@@ -4,6 +4,7 @@ use std::{
     cell::RefCell,
     collections::BTreeMap,
     fs, io,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     rc::Rc,
     sync::{
@@ -21,7 +22,7 @@ use ring::digest::{SHA256, digest};
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
 use tokio::{
     sync::{Mutex, OwnedMutexGuard},
-    time::sleep,
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use super::{
@@ -30,11 +31,18 @@ use super::{
     pass::DATA,
     room::Reserve,
 };
+use crate::volumes::archive::disk_bytes;
 
 /// A mirror that no capture has used for this long is deleted. A nightly backup keeps its own.
 const IDLE_MAX: Duration = Duration::from_hours(48);
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a question about free space waits for the sizes of the mirrors that no pass of this daemon has measured.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long arriving data waits for a sweep. It is well below the time after which a transfer counts as stalled.
+const GIVE_WAY_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// How the names of the folders begin that are for a single use, or are being deleted. No other name has a dot.
 const TEMPORARY: &str = ".temporary-";
@@ -109,11 +117,13 @@ pub(in crate::volumes) struct MirrorStore {
     pub(super) folder: PathBuf,
     /// By the names of the folders.
     slots: Rc<RefCell<BTreeMap<String, Arc<Slot>>>>,
+    /// Sweeps take turns, so that none ends while another is still freeing space.
+    sweeping: Rc<Mutex<()>>,
 }
 
 impl MirrorStore {
     pub(in crate::volumes) fn new(folder: PathBuf) -> Self {
-        Self { folder, slots: Rc::default() }
+        Self { folder, slots: Rc::default(), sweeping: Rc::default() }
     }
 
     /// Waits for the mirror with a name, and creates it if it is missing.
@@ -164,6 +174,49 @@ impl MirrorStore {
         Some(Mirror { folder: self.folder.join(name), index, slot })
     }
 
+    /// Returns the space of the mirrors that nothing uses, if they are on the file system that has or will have a path.
+    pub(in crate::volumes) async fn idle_bytes_beside(&self, path: &Path) -> u64 {
+        let (store, path) = (self.folder.clone(), path.to_owned());
+        let is_beside = spawn_blocking(move || device_of(&store) == device_of(&path)).await;
+        if !is_beside.unwrap_or(false) {
+            return 0;
+        }
+
+        let deadline = Instant::now() + MEASURE_TIMEOUT;
+        let mut bytes = 0;
+        for name in self.names().await {
+            let Some(mirror) = self.try_use(&name) else { continue };
+            let known = mirror.index.as_ref().map(|index| index.bytes);
+            drop(mirror);
+
+            let folder = self.folder.join(name);
+            bytes += match known {
+                Some(known) => known,
+                None => timeout_at(deadline, disk_bytes(&folder))
+                    .await
+                    .map_or(0, |measured| measured.unwrap_or(0)),
+            };
+        }
+        bytes
+    }
+
+    /// Sweeps at once if the disk needs that, because arriving data can fill it between two regular sweeps. Returns whether a
+    /// mirror has gone.
+    pub(in crate::volumes) async fn give_way(&self) -> bool {
+        if Reserve::Fifth.allows(&self.folder, 0) {
+            return false;
+        }
+
+        let count_before = self.names().await.len();
+        timeout(GIVE_WAY_TIMEOUT, self.sweep()).await.ok();
+        self.names().await.len() < count_before
+    }
+
+    async fn names(&self) -> Vec<String> {
+        let store = self.folder.clone();
+        spawn_blocking(move || names_in_order_of_deletion(&store)).await.unwrap_or_default()
+    }
+
     pub(in crate::volumes) async fn keep_sweeping(self) {
         loop {
             self.sweep().await;
@@ -173,10 +226,9 @@ impl MirrorStore {
 
     /// Deletes the mirrors that are left over or idle, and then as many as the disk needs. Those in use stay.
     pub(super) async fn sweep(&self) {
-        let store = self.folder.clone();
-        let names = spawn_blocking(move || names_in_order_of_deletion(&store)).await;
+        let _turn = self.sweeping.lock().await;
 
-        for name in names.unwrap_or_default() {
+        for name in self.names().await {
             let Some(mirror) = self.try_use(&name) else { continue };
             spawn_blocking(move || delete_if_due(mirror)).await.ok();
         }
@@ -215,6 +267,10 @@ pub(super) fn name_of_mirror(volume: &LocalVolume) -> String {
     let last_part = name.rsplit('/').next().unwrap_or_default();
     let plain = last_part.chars().filter(|char| char.is_ascii_alphanumeric() || *char == '_');
     format!("{}-{hash}", String::from_iter(plain.take(LABEL_CHARS_MAX)))
+}
+
+fn device_of(path: &Path) -> Option<u64> {
+    path.ancestors().find_map(|outer| outer.metadata().ok()).map(|found| found.dev())
 }
 
 fn is_temporary(folder: &Path) -> bool {

@@ -101,10 +101,15 @@ impl Trust {
 
         let is_one_of_many =
             self.single_flushes.fetch_add(1, Ordering::Relaxed) >= SINGLE_FLUSHES_MAX;
-        let flush_all = || syncfs(content).is_ok().then_some(device);
-        if !is_one_of_many || *self.flushed_device.get_or_init(flush_all) != Some(device) {
-            content.sync_data()?;
+        if is_one_of_many {
+            let flush_all = || syncfs(content).is_ok().then_some(device);
+            let flushed_device = *self.flushed_device.get_or_init(flush_all);
+            if flushed_device == Some(device) {
+                return Ok(true);
+            }
         }
+
+        content.sync_data()?;
         Ok(true)
     }
 }

@@ -1,6 +1,6 @@
 //! Whole captures of the volumes of processes, and the life of their mirrors.
 
-use std::{os::unix::fs::PermissionsExt, pin::pin, thread, time::Duration};
+use std::{future::pending, os::unix::fs::PermissionsExt, pin::pin, thread, time::Duration};
 
 use nix::{
     mount::{MsFlags, mount, umount},
@@ -15,7 +15,10 @@ use tokio::time::timeout;
 use super::*;
 use crate::{
     ClusterVolumes, Config, NodeVolumes, ProcessExecutor,
-    volumes::mirror::{Afterwards, Capture, CaptureError, MirrorStore, Writers, pass::DEPTH_MAX},
+    volumes::{
+        delivery::{Size, watching_room},
+        mirror::{Afterwards, Capture, CaptureError, MirrorStore, Writers, pass::DEPTH_MAX},
+    },
 };
 
 const PAUSED: Writers = Writers::Paused { longest: Duration::from_secs(5) };
@@ -296,4 +299,93 @@ async fn upload_learns_that_the_disk_needs_the_space_of_its_mirror() {
 
     drop(uploading);
     node.await_no_mirrors();
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+async fn capture_by_hand_leaves_some_inodes() {
+    let node = Node::new(Some("2g,nr_inodes=1000"));
+    node.run("cd volumes/data; seq 850 | xargs touch");
+    node.capture("data", Afterwards::Discard).await.unwrap();
+    node.await_no_mirrors();
+
+    node.run("cd volumes/data; seq 950 | xargs touch");
+
+    assert!(node.obstacle_to(Afterwards::Discard).await.contains("does not fit"));
+}
+
+#[tokio::test]
+async fn folder_that_is_replaced_during_its_capture_is_a_failure() {
+    let node = Node::new(None);
+    let uploading = node.capture("data", Afterwards::KeepIfRoom).await.unwrap();
+    let volume =
+        LocalVolume { name: "data".into(), executor: PROCESS.into(), ..Default::default() };
+    let (volumes, progress) = ([volume], Progress::default());
+
+    // The capture counts while it waits for the mirror.
+    let replace = async {
+        while progress.count() == 0 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        node.run("mv volumes/data old; mkdir volumes/data");
+        drop(uploading);
+    };
+    let capture = node.volumes.capture(&volumes, PAUSED, Afterwards::KeepIfRoom, &progress);
+    let (outcome, ()) = tokio::join!(capture, replace);
+
+    let Err(CaptureError::Failed(error)) = outcome else { panic!("{outcome:?}") };
+    assert!(error.0.contains("was replaced"), "{error:?}");
+}
+
+#[tokio::test]
+async fn wait_for_a_mirror_that_is_never_freed_ends() {
+    let node = Node::new(None);
+    let _stuck = node.capture("data", Afterwards::KeepIfRoom).await.unwrap();
+    tokio::time::pause();
+
+    let next = node.capture("data", Afterwards::KeepIfRoom);
+    let outcome = timeout(Duration::from_hours(1), next).await.unwrap();
+
+    assert!(matches!(outcome, Err(CaptureError::Failed(_))), "{outcome:?}");
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+async fn idle_mirror_counts_as_free_on_its_own_disk() {
+    let node = Node::new(AMPLE);
+    node.run("head -c 8M /dev/urandom >volumes/data/large");
+    let (store, beside) = (&node.volumes.mirrors, node.top.path().join("mirrors/new"));
+    let uploading = node.capture("data", Afterwards::Keep).await.unwrap();
+    assert_eq!(store.idle_bytes_beside(&beside).await, 0);
+
+    drop(uploading);
+
+    assert_eq!(store.idle_bytes_beside(&beside).await >> 20, 8);
+    assert_eq!(store.idle_bytes_beside(node.top.path()).await, 0);
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+async fn restore_takes_the_room_of_idle_mirrors_but_not_that_of_the_log() {
+    let node = Node::new(Some("300m"));
+    node.run("head -c 20M /dev/urandom >volumes/data/large");
+    let idle = node.keep("data").await;
+    let (store, staging) = (&node.volumes.mirrors, node.top.path().join("mirrors"));
+
+    let fitting = async {
+        let _restored = fill(&node, 30);
+        while idle.exists() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        Ok(())
+    };
+    watching_room(&staging, store, Size::Unknown, fitting).await.unwrap();
+
+    let too_large = async {
+        let _restored = fill(&node, 50);
+        pending::<()>().await;
+        Ok(())
+    };
+    let error = watching_room(&staging, store, Size::Unknown, too_large).await.unwrap_err();
+    assert!(error.0.contains("less than 256 MiB"), "{error:?}");
 }
