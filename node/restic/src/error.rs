@@ -61,11 +61,6 @@ pub enum Cause {
     NoRepository,
     #[error("the repository lacks this snapshot: choose another one from `swarmctl backup ls`")]
     NoSnapshot,
-    #[error(
-        "an index of the repository is damaged, as after an interrupted upload: the next backup \
-         deletes it, or else open the repository with restic and run `restic rebuild-index`"
-    )]
-    DamagedIndex,
 }
 
 /// What rclone says about a destination, from the most specific words to the most general ones.
@@ -121,9 +116,6 @@ impl Cause {
         if message.contains("<snapshot/") && message.ends_with("does not exist") {
             return Some(Self::NoSnapshot);
         }
-        if message.contains("<index/") && message.contains("invalid data returned") {
-            return Some(Self::DamagedIndex);
-        }
         Self::of_launcher(message).or_else(|| Self::find(OF_RESTIC, message))
     }
 
@@ -141,8 +133,7 @@ impl Cause {
 
     /// Whether a call should end at once, because restic would only try the same thing again.
     pub(crate) fn is_final(self) -> bool {
-        let may_pass =
-            [Self::NoSuchHost, Self::RefusedConnection, Self::Timeout, Self::DamagedIndex];
+        let may_pass = [Self::NoSuchHost, Self::RefusedConnection, Self::Timeout];
         // restic also says this about a snapshot that was deleted while it listed them.
         !may_pass.contains(&self) && self != Self::NoSnapshot
     }
@@ -173,6 +164,26 @@ impl Error {
     #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
     pub(crate) fn of_pipe(error: io::Error) -> Self {
         Self::Other(format!("cannot talk to restic or rclone: {error}"))
+    }
+
+    /// Names the index or the snapshot that a message of restic calls damaged, and the remedy.
+    pub(crate) fn of_damaged_file(message: &str) -> Option<Self> {
+        let (before, _) = message.split_once("invalid data returned")?;
+        let (file, _) = before.rsplit_once('<')?.1.split_once('>')?;
+        let (kind, start_of_name) = file.split_once('/')?;
+        if !start_of_name.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return None;
+        }
+
+        let (folder, further_step) = match kind {
+            "index" => ("index", "; if data is missing then, run `restic rebuild-index` there"),
+            "snapshot" => ("snapshots", ""),
+            _ => return None,
+        };
+        Some(Self::Other(format!(
+            "the file {folder}/{start_of_name}* of the repository is damaged, as after an \
+             interrupted upload: move it out of the destination, and try again{further_step}"
+        )))
     }
 
     pub(crate) fn unreadable_output() -> Self {

@@ -35,6 +35,8 @@ pub(crate) struct Transcript {
     program: Program,
     /// A cause that may have passed since.
     cause: Option<Cause>,
+    /// The error for a damaged file of the repository, unless a cause has followed. Another attempt may still read that file.
+    damage: Option<Error>,
     is_hopeless: bool,
     /// The last error of rclone, or else the last request that restic has repeated.
     of_destination: Option<String>,
@@ -52,6 +54,7 @@ impl Transcript {
         Self {
             program,
             cause: None,
+            damage: None,
             is_hopeless: false,
             of_destination: None,
             fatal: None,
@@ -89,6 +92,7 @@ impl Transcript {
     fn add_of_restic(&mut self, message: &str) {
         if message.contains("operation successful after") {
             self.cause = self.cause.filter(|cause| cause.is_final());
+            self.damage = None;
             self.of_destination = None;
             return;
         }
@@ -101,6 +105,9 @@ impl Transcript {
 
         let cause = Cause::of_restic(message);
         self.note(cause);
+        if let Some(damage) = Error::of_damaged_file(message) {
+            self.damage = Some(damage);
+        }
 
         if let Some((_, rest)) = message.split_once("returned error, retrying after ") {
             self.is_hopeless |= is_long_delay(rest);
@@ -154,6 +161,7 @@ impl Transcript {
     fn note(&mut self, cause: Option<Cause>) {
         if cause.is_some() && !self.cause.is_some_and(Cause::is_final) {
             self.cause = cause;
+            self.damage = None;
         }
     }
 
@@ -165,6 +173,11 @@ impl Transcript {
 
     /// Returns the best explanation of a failure. `status` is `None` if the program has not failed by its exit code.
     pub(crate) fn explain(&self, status: Option<ExitStatus>) -> Error {
+        if let Some(damage) = &self.damage
+            && !self.cause.is_some_and(Cause::is_final)
+        {
+            return damage.clone();
+        }
         if let Some(cause) = self.cause {
             return cause.into();
         }
@@ -256,6 +269,22 @@ mod tests {
         ]);
 
         assert_eq!(transcript.explain(None).to_string(), "restic has failed: other");
+    }
+
+    #[test]
+    fn damaged_file_is_named_with_its_remedy() {
+        for (line, file) in [
+            ("Fatal: load <index/0f0f0f0f0f>: invalid data returned", "index/0f0f0f0f0f*"),
+            ("LoadRaw(<index/0f0f0f0f0f>): invalid data returned", "index/0f0f0f0f0f*"),
+            (
+                "could not load snapshot aaaaaaaa: load <snapshot/aaaaaaaaaa>: invalid data returned",
+                "snapshots/aaaaaaaaaa*",
+            ),
+        ] {
+            let error = of_restic(&[line]).explain(None).to_string();
+
+            assert!(error.contains(file) && error.contains("move it out"), "{error}");
+        }
     }
 
     #[test]

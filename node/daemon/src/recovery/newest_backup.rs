@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    io::{self, Read},
+    io::{self, Read, Write},
     os::unix::fs::PermissionsExt,
     path::Path,
 };
@@ -49,6 +49,11 @@ impl NewestBackup {
         let old = match newest_of_release_0_6(&destination).await {
             // It is a repository of somebody else.
             Err(Error::Known(Cause::WrongPassphrase)) if state.is_some() => None,
+            Err(error) if state.is_some() => {
+                let warning = "Warning: the backups of release 0.6 cannot be read, and are ignored";
+                writeln!(io::stderr(), "{warning}: {error}").ok();
+                None
+            }
             old => old.with_context(unreadable)?,
         };
         let old =

@@ -78,7 +78,8 @@ async fn check_cut_off_files(machine: &Machine) {
     let saved = repository.save_file("db.sql", content("rows")).await.expect("a snapshot");
     machine.shell(&format!("head -c 40 {top}/index/* >half; mv half {top}/index/{name}"));
     let damaged = read(&repository, &saved.snapshot_id, &saved.path).await;
-    assert_eq!(damaged, Err(Cause::DamagedIndex.into()));
+    let damage = damaged.expect_err("a damaged index").to_string();
+    assert!(damage.starts_with("the file index/0f0f0f0f0f* of the repository"), "{damage}");
 
     machine.open().await;
 
