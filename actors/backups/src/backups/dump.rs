@@ -129,3 +129,43 @@ impl RunningDump {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns how a dump with these messages ends.
+    async fn outcome(outputs: Vec<Output>) -> Result<(), String> {
+        let messages = outputs.into_iter().map(|output| Ok(output.into()));
+        let limit = Duration::from_secs(60);
+        let mut dump = RunningDump {
+            messages: stream::iter(messages).chain(stream::pending()).boxed(),
+            limit,
+            deadline: Instant::now() + limit,
+            has_output: false,
+            last_errors: Vec::new(),
+        };
+
+        while dump.next_output().await?.is_some() {}
+        Ok(())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn dump_needs_output_and_a_success_in_time() {
+        let rows = || Output::Stdout("rows".into());
+
+        assert_eq!(outcome(vec![rows(), Output::ExitCode(0)]).await, Ok(()));
+        assert!(outcome(vec![Output::ExitCode(0)]).await.unwrap_err().contains("printed nothing"));
+        assert!(outcome(vec![rows()]).await.unwrap_err().contains("more than 60s"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn failed_dump_quotes_only_the_end_of_any_error_output() {
+        let noise = Output::Stderr(vec![0xff; 100_000].into());
+        let cause = Output::Stderr("no such database".into());
+
+        let error = outcome(vec![noise, cause, Output::ExitCode(1)]).await.unwrap_err();
+
+        assert!(error.ends_with("no such database") && error.len() < 4 * ERROR_BYTES_MAX);
+    }
+}

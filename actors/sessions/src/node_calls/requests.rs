@@ -263,7 +263,7 @@ pub enum SnapshotPart {
 }
 
 impl SnapshotPart {
-    fn decode(output: Output) -> Option<Self> {
+    fn of_output(output: Output) -> Option<Self> {
         match output {
             Output::Archive(part) => Some(Self::Traffic(part.data)),
             Output::ByteCount(bytes) => Some(Self::Progress(bytes)),
@@ -294,7 +294,7 @@ impl NodeRequest for SnapshotOrder {
     }
 
     fn decode(output: Output) -> Option<SnapshotPart> {
-        SnapshotPart::decode(output)
+        SnapshotPart::of_output(output)
     }
 }
 
@@ -307,7 +307,7 @@ impl NodeRequest for RestoreVolume {
     }
 
     fn decode(output: Output) -> Option<SnapshotPart> {
-        SnapshotPart::decode(output)
+        SnapshotPart::of_output(output)
     }
 }
 
