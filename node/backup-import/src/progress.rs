@@ -4,12 +4,9 @@ use protocol::swarm::{
     BackupList, BackupSet, BackupStanding, ImportedDump, backup_item, backup_set::Kind,
 };
 
-/// Returns the dumps that the cluster has not been given yet.
+/// Returns the dumps that the cluster has not been given yet, or only in another form.
 pub(crate) fn new_dumps(list: &BackupList, dumps: &[ImportedDump]) -> Vec<ImportedDump> {
-    let is_known =
-        |dump: &ImportedDump| list.imported_dumps.iter().any(|known| known.name == dump.name);
-
-    dumps.iter().filter(|dump| !is_known(dump)).cloned().collect()
+    dumps.iter().filter(|dump| !list.imported_dumps.contains(dump)).cloned().collect()
 }
 
 /// Whether the cluster makes backups, and reports them if they are overdue.
@@ -39,7 +36,8 @@ pub(crate) fn first_gap(list: &BackupList, dumps: &[ImportedDump]) -> Option<Str
     let state_saved_at = state.and_then(BackupSet::complete_at);
     let is_recorded = state_saved_at.is_some_and(|time| items().all(|item| item.saved_at <= time));
 
-    (!is_recorded || !is_writing(list)).then(|| BackupSet::default().label())
+    let set_of_state = BackupSet { kind: Kind::Cluster.into(), ..Default::default() };
+    (!is_recorded || !is_writing(list)).then(|| set_of_state.label())
 }
 
 #[cfg(test)]
@@ -85,6 +83,19 @@ mod tests {
                 ..Default::default()
             }],
         )
+    }
+
+    #[test]
+    fn corrected_dump_is_imported_again() {
+        let dump = |program: &str| ImportedDump {
+            name: "db.sql".into(),
+            command: vec![program.into()],
+            ..Default::default()
+        };
+        let list = BackupList { imported_dumps: vec![dump("pgdump")], ..Default::default() };
+
+        assert_eq!(new_dumps(&list, &[dump("pgdump")]), []);
+        assert_eq!(new_dumps(&list, &[dump("pg_dump")]), [dump("pg_dump")]);
     }
 
     #[test]
