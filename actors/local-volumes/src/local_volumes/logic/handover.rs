@@ -72,6 +72,7 @@ pub(crate) fn own_address(view: &View, node: &str) -> Option<IpAddr> {
 
 /// Returns the volumes that are bound to a node, and the paths to which services write there.
 pub(crate) fn lost_data(view: &View, node: &str) -> Vec<LostData> {
+    let inventory = DataInventory::of(view);
     let entry = |name: String, label: String, users: Vec<Arc<Service>>| LostData {
         name,
         label,
@@ -79,13 +80,13 @@ pub(crate) fn lost_data(view: &View, node: &str) -> Vec<LostData> {
             users.iter().map(|service| service.name().to_owned()),
         )),
         is_replicated: !users.is_empty()
-            && users.iter().all(|service| has_fellow_elsewhere(view, service, node)),
+            && users.iter().all(|service| has_member_with_data(view, &inventory, service, node)),
     };
     let mut data = Vec::new();
 
     let pinned = services_pinned_to(view, node);
-    let groups = DataInventory::of(view).groups.into_iter().filter(|group| group.node_id == node);
-    for saved in groups.flat_map(|group| group.volumes) {
+    let groups = inventory.groups.iter().filter(|group| group.node_id == node);
+    for saved in groups.flat_map(|group| &group.volumes) {
         let name = &saved.name;
 
         data.push(if let Some(path) = saved.project_path() {
@@ -113,13 +114,25 @@ fn written_paths_outside_project(pinned: &PinnedService) -> impl Iterator<Item =
     })
 }
 
-/// Whether a service is a member of a group that also has tasks on a ready node other than `node`.
-fn has_fellow_elsewhere(view: &View, service: &Service, node: &str) -> bool {
+/// Whether a service is in a group of which a member has data on a ready node other than `node`. A witness has none.
+fn has_member_with_data(
+    view: &View,
+    inventory: &DataInventory,
+    service: &Service,
+    node: &str,
+) -> bool {
     let Some(group) = group_of(&service.spec) else { return false };
+    let is_member = |name: &str| {
+        view.service_named(name).is_some_and(|other| group_of(&other.spec) == Some(group))
+    };
+    let is_data_of_member = |place: &String| {
+        let mut uses = inventory.uses.uses.iter();
+        uses.any(|one| one.is_written && one.place == *place && is_member(&one.service))
+    };
 
-    let members = view.services().filter(|other| group_of(&other.spec) == Some(group));
-    let mut tasks = members.flat_map(|member| view.tasks_of_service(&member.id));
-    tasks.any(|task| task.node_id.as_str() != node && is_ready(view, task.node_id.as_str()))
+    let elsewhere = inventory.groups.iter().filter(|data| data.node_id != node);
+    let surviving = elsewhere.filter(|data| is_ready(view, &data.node_id));
+    surviving.flat_map(|data| &data.volumes).any(|volume| is_data_of_member(&volume.name))
 }
 
 /// Names the services whose own constraints allow the lost node, but neither another node nor its successor.

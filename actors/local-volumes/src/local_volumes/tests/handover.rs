@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use actors_placement::bindings::pinned::services_pinned_to;
+use actors_placement::bindings::{MAIN, pinned::services_pinned_to};
 use actors_state::store::{Transaction, View};
 use protocol::{
-    objects::{Node, Task},
+    objects::{Node, Service, Task},
     swarm::HandoverRequest,
     wire::{Mount, mount::Type},
 };
 
 use super::{
-    DATA, cluster, cluster_bound_to,
+    DATA, add_service, bind, cluster, cluster_bound_to,
     project_paths::{name, project_on},
     running_task, update_db,
 };
@@ -54,6 +54,30 @@ fn bound_volume_is_lost_with_its_node() {
 
     assert_eq!((&*lost.name, &lost.services[..]), (DATA, &["db".to_owned()][..]));
     assert!(lost_data(&cluster_bound_to("a"), "down").is_empty());
+}
+
+/// Whether the data of `db` counts as replicated, if `peer` is in its group, runs on `a`, and has these volumes there.
+fn is_replicated_by_peer_with(volumes: &[&str]) -> bool {
+    let mut tx = cluster_bound_to("down");
+    add_service(&mut tx, "peer", volumes);
+    for name in ["db", "peer"] {
+        let mut member = Service::clone(tx.service_named(name).unwrap());
+        Arc::make_mut(&mut member.spec).edit_facts(|facts| facts.group = "etcd".into());
+        tx.update(member).unwrap();
+    }
+
+    tx.create(Task { service_id: "peer".into(), ..running_task(&tx, "a") }).unwrap();
+    for volume in volumes {
+        bind(&mut tx, volume, MAIN, "a");
+        bind(&mut tx, volume, "peer.1", "a");
+    }
+    lost_data(&tx, "down")[0].is_replicated
+}
+
+#[test]
+fn only_a_member_with_data_makes_lost_data_replicated() {
+    assert!(is_replicated_by_peer_with(&["peer-data"]));
+    assert!(!is_replicated_by_peer_with(&[]));
 }
 
 #[test]
