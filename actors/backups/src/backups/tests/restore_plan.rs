@@ -78,6 +78,16 @@ fn service_is_found_by_its_short_or_full_name() {
 }
 
 #[test]
+fn snapshots_are_not_found_only_if_no_named_service_has_one() {
+    let tx = saved_cluster();
+    let error_of = |names| plan(&tx, Scope::Services(services("shop", names)), 0).unwrap_err();
+
+    let of_one = error_of(&["db", "cron"]);
+    assert!(matches!(&of_one, Error::InvalidArgument(text) if text.contains("service cron")));
+    assert!(matches!(error_of(&["cron", "mail"]), Error::NotFound(_)));
+}
+
+#[test]
 fn volume_whose_last_backup_has_failed_gets_its_earlier_snapshot() {
     let mut tx = saved_cluster();
     save_nodes(&mut tx, &["b"], 300);
@@ -242,10 +252,12 @@ fn member_waits_for_another_whose_node_is_only_down() {
     take_down(&mut tx, "a");
     take_down(&mut tx, "b");
 
-    let planned = plan(&tx, Scope::LostNodeId("a".into()), 0).unwrap();
+    // No snapshot is as old as the second time.
+    for at in [0, 99] {
+        let error = plan(&tx, Scope::LostNodeId("a".into()), at).unwrap_err();
 
-    assert_eq!((planned.steps, planned.notices), (Vec::new(), Vec::new()));
-    assert!(planned.refusals[0].contains("swarmctl node rm --force b"), "{:?}", planned.refusals);
+        assert!(error.to_string().contains("swarmctl node rm --force b"), "{error}");
+    }
 }
 
 #[test]

@@ -42,9 +42,9 @@ impl Planner<'_> {
                 Some(OtherMember::HasData(member)) => {
                     self.plan.notices.push(describe_rejoin(group, &member))
                 }
+                // A user can go on despite the refusals in a plan, and would give this data up.
                 Some(OtherMember::IsAway { node_id }) => {
-                    let refusal = self.describe_wait(group, &node_id);
-                    self.plan.refusals.push(refusal);
+                    return Err(refused(self.describe_wait(group, &node_id)));
                 }
                 None => choices
                     .extend(group.volumes.iter().flat_map(|one| self.choose_lost(one, group))),

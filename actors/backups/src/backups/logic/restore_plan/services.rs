@@ -33,6 +33,13 @@ impl Wanted {
         let name = short_name(service, &self.owner.name);
         self.services.is_empty() || self.services.iter().any(|wanted| wanted == name)
     }
+
+    fn label(&self) -> String {
+        if self.services.is_empty() {
+            return self.owner.name.clone();
+        }
+        format!("service {}", self.services.join(" or "))
+    }
 }
 
 impl Planner<'_> {
@@ -106,14 +113,18 @@ impl Planner<'_> {
             |key: &String| self.history.last_of(key, |choice| self.is_wanted(choice, wanted));
         let choices = Vec::from_iter(keys.iter().flat_map(last_of));
 
+        // A client answers `NotFound` with a snapshot of release 0.6, which must not replace data that has a newer one.
+        if choices.is_empty() {
+            return Err(no_snapshot(&wanted.label()));
+        }
         for service in &wanted.services {
             let is_its = |one: &PlaceUse| short_name(&one.service, &wanted.owner.name) == service;
             if !choices.iter().flat_map(Choice::writers).any(is_its) {
-                return Err(no_snapshot(&format!("service {service}")));
+                return Err(Error::InvalidArgument(format!(
+                    "no snapshot has data of service {service} up to that time: leave it out to \
+                     restore the others"
+                )));
             }
-        }
-        if choices.is_empty() {
-            return Err(no_snapshot(&wanted.owner.name));
         }
 
         for volume in &written {
