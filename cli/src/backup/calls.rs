@@ -34,7 +34,7 @@ pub(super) async fn prompt_answer<T>(
 }
 
 /// Returns the settings and the sets, with the snapshots of one repository if that is given.
-pub(super) async fn list(
+pub(crate) async fn list(
     client: &mut Client,
     repository: Option<&str>,
 ) -> Result<BackupList, Error> {

@@ -1,8 +1,8 @@
 //! Writes recovery files, so that neither a crash nor a failed `backup init` loses a passphrase.
 //!
-//! `init` first writes the *pending* file `NAME.pending`, and only then sends the keys to the cluster. The recovery file itself
+//! `init` first writes the *pending* file `NAME.CLUSTER_ID.pending`, and only then sends the keys to the cluster. The recovery file itself
 //! changes once the cluster has accepted them. The next attempt takes its secrets from the pending file, whatever its
-//! destination is, because the earlier one may have used them already.
+//! destination is, because the earlier one may have used them already. Another cluster neither takes nor overwrites that file.
 
 use std::{
     fs,
@@ -26,11 +26,12 @@ pub(super) struct RecoveryFiles {
 
 impl RecoveryFiles {
     /// Fails if one of the names belongs to a file of another kind.
-    pub(super) fn read(path: &Path) -> Result<Self, Error> {
+    pub(super) fn read(path: &Path, cluster_id: &str) -> Result<Self, Error> {
         // A link may lead to where the user keeps secrets, so it stays.
         let path = if path.is_symlink() { path.canonicalize().ok() } else { None }
             .unwrap_or(path.to_owned());
-        let pending_path = path.with_added_extension("pending");
+        let safe_id = String::from_iter(cluster_id.chars().filter(char::is_ascii_alphanumeric));
+        let pending_path = path.with_added_extension(format!("{safe_id}.pending"));
 
         Ok(Self { present: read(&path)?, pending: read(&pending_path)?, path, pending_path })
     }
@@ -129,6 +130,8 @@ mod tests {
 
     use super::*;
 
+    const CLUSTER: &str = "first";
+
     fn keys(destination: &str, passphrase: &str) -> BackupKeys {
         BackupKeys {
             destination: destination.into(),
@@ -141,9 +144,9 @@ mod tests {
     fn failed_attempt_leaves_its_secrets_and_blocks_no_other_destination() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("recovery.json");
-        RecoveryFiles::read(&path).unwrap().prepare(&keys("/wrong", "secret")).unwrap();
+        RecoveryFiles::read(&path, CLUSTER).unwrap().prepare(&keys("/wrong", "secret")).unwrap();
 
-        let files = RecoveryFiles::read(&path).unwrap();
+        let files = RecoveryFiles::read(&path, CLUSTER).unwrap();
         assert_eq!(files.pending, Some(keys("/wrong", "secret")));
         files.check_destination(&"/right".parse().unwrap()).unwrap();
         files.prepare(&keys("/right", "secret")).unwrap();
@@ -155,13 +158,28 @@ mod tests {
     }
 
     #[test]
+    fn pending_file_of_another_cluster_is_left_alone() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("recovery.json");
+        RecoveryFiles::read(&path, CLUSTER).unwrap().prepare(&keys("/first", "secret")).unwrap();
+
+        let of_other = RecoveryFiles::read(&path, "second").unwrap();
+        assert_eq!(of_other.pending, None);
+        of_other.prepare(&keys("/second", "other")).unwrap();
+        of_other.commit(&keys("/second", "other")).unwrap();
+
+        let pending = RecoveryFiles::read(&path, CLUSTER).unwrap().pending;
+        assert_eq!(pending, Some(keys("/first", "secret")));
+    }
+
+    #[test]
     fn credentials_that_the_cluster_refuses_do_not_reach_the_recovery_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("recovery.json");
         create(&path, &keys("/right", "secret")).unwrap();
 
         let wrong = BackupKeys { ssh_private_key: "wrong".into(), ..keys("/right", "secret") };
-        RecoveryFiles::read(&path).unwrap().prepare(&wrong).unwrap();
+        RecoveryFiles::read(&path, CLUSTER).unwrap().prepare(&wrong).unwrap();
 
         assert_eq!(recovery_file::read(&path).unwrap(), keys("/right", "secret"));
     }
@@ -172,12 +190,12 @@ mod tests {
         let path = folder.path().join("recovery.json");
         create(&path, &keys("/first/", "secret")).unwrap();
 
-        let files = RecoveryFiles::read(&path).unwrap();
+        let files = RecoveryFiles::read(&path, CLUSTER).unwrap();
         assert!(files.check_destination(&"/first".parse().unwrap()).is_ok());
         assert!(files.check_destination(&"/second".parse().unwrap()).is_err());
         assert!(files.check_passphrase("other").is_err());
 
         fs::write(&path, "notes").unwrap();
-        assert!(RecoveryFiles::read(&path).is_err());
+        assert!(RecoveryFiles::read(&path, CLUSTER).is_err());
     }
 }

@@ -10,7 +10,7 @@ use protocol::{
     finding::{Finding, FindingCode},
     remedy,
     swarm::{HandoverPlan, LostData, PlannedRestore, RestoreRequest, restore_request::Scope},
-    wire::{Node, NodeRole},
+    wire::{Node, NodeRole, NodeSpec},
 };
 use serde::{Deserialize, Serialize};
 use swarm_client::{
@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{
     accept::{self, AcceptedHarms},
-    backup::restore::Restoration,
+    backup::{calls, restore::Restoration},
     connection::Connection,
     text,
 };
@@ -195,6 +195,19 @@ fn check_successor(server: &Server, old: &OldNode, nodes: &[Node]) -> Result<(),
     }
 }
 
+/// Fails if a node is ready. `named` is its name or ID for the advice.
+fn check_is_lost(node: &Node, named: &str) -> Result<(), Error> {
+    if !is_ready(node) {
+        return Ok(());
+    }
+    Err(Error::Failed(format!(
+        "node {} is up, so it can leave without a loss of data: run {}. If its server has only \
+         just failed, repeat this command when `swarmctl node ls` shows it as DOWN",
+        name(node),
+        remedy::drain_node(named)
+    )))
+}
+
 /// Reads a node until a check passes, or the leader has had its time.
 async fn poll_node(
     client: &mut Client,
@@ -223,14 +236,7 @@ impl<'r> Replacement<'r> {
     ) -> Result<Self, Error> {
         // After an election, the state of every node is unknown for a moment.
         let node = poll_node(client, &old.id, |node| is_ready(node) || is_down(node)).await?;
-        if is_ready(&node) {
-            return Err(Error::Failed(format!(
-                "node {} is up, so it can leave without a loss of data: run {}. If its server has \
-                 only just failed, repeat this command when `swarmctl node ls` shows it as DOWN",
-                old.name,
-                remedy::drain_node(&flags.node)
-            )));
-        }
+        check_is_lost(&node, &flags.node)?;
 
         let plan = handover::plan(client, &old.id, successors.first()).await?;
         let by_ssh = context.destination_of(&old.id).map(ToString::to_string);
@@ -238,7 +244,7 @@ impl<'r> Replacement<'r> {
         let mut harms = Vec::from_iter(answering.map(|address| still_answers(old, address)));
 
         let mut restore = None;
-        if !plan.data.is_empty() {
+        if !plan.data.is_empty() && calls::keys(client).await?.is_some() {
             restore =
                 handover::plan_restore(client, restore_request(old, successors.first())).await?;
         }
@@ -253,6 +259,7 @@ impl<'r> Replacement<'r> {
             if abandoned.is_empty() {
                 restore.check_refusals()?;
             }
+            restore.name_unused_old_snapshot(client).await;
             // They explain why the snapshots lack that data.
             text::findings::print_all(
                 &FindingCode::BackupIncomplete.for_each_of(&restore.take_refusals()),
@@ -297,11 +304,16 @@ impl<'r> Replacement<'r> {
 
     async fn execute(self, client: &mut Client, successor: Option<&Server>) -> Result<(), Error> {
         let old = self.old;
+
+        // The node may have returned during the question or the installation.
+        let node = poll_node(client, &old.id, |node| is_ready(node) || is_down(node)).await?;
+        check_is_lost(&node, &old.id)?;
+
         let record = serde_json::to_string(old).expect("it has only plain values");
         formation::set_label(client, &old.label_key(), Some(&record)).await?;
 
         // With the dead voter, a further one would raise the number of votes that a majority needs.
-        self.take_vote(client).await?;
+        take_vote(client, &node).await?;
         if let Some(server) = successor {
             let role = if old.was_manager { NodeRole::Manager } else { NodeRole::Worker };
             let inheritance = Inheritance { labels: self.labels.clone(), role };
@@ -320,24 +332,25 @@ impl<'r> Replacement<'r> {
         text::report_line(format!("Removed the node {}", old.name));
         Ok(())
     }
+}
 
-    /// Demotes the old node if it has a vote. One that a forced recovery has left out keeps its role, and so its copy of the state.
-    async fn take_vote(&self, client: &mut Client) -> Result<(), Error> {
-        let OldNode { id, name, .. } = self.old;
-        let has_no_vote = |node: &Node| node.manager_status.is_none();
-        if has_no_vote(&poll_node(client, id, |_| true).await?) {
-            return Ok(());
-        }
-
-        formation::change_node(client, id, |spec| spec.set_desired_role(NodeRole::Worker)).await?;
-        if has_no_vote(&poll_node(client, id, has_no_vote).await?) {
-            return Ok(());
-        }
-        Err(Error::Failed(format!(
-            "{name} is demoted, but still has its vote: see `swarmctl cluster status`, and repeat \
-             this command"
-        )))
+/// Demotes a lost node if it has a vote. One that a forced recovery has left out keeps its role, and so its copy of the state.
+async fn take_vote(client: &mut Client, lost: &Node) -> Result<(), Error> {
+    let has_no_vote = |node: &Node| node.manager_status.is_none();
+    if has_no_vote(lost) {
+        return Ok(());
     }
+
+    let demote = |spec: &mut NodeSpec| spec.set_desired_role(NodeRole::Worker);
+    formation::change_node(client, &lost.id, demote).await?;
+    if has_no_vote(&poll_node(client, &lost.id, has_no_vote).await?) {
+        return Ok(());
+    }
+    Err(Error::Failed(format!(
+        "{} is demoted, but still has its vote: see `swarmctl cluster status`, and repeat this \
+         command",
+        name(lost)
+    )))
 }
 
 fn restore_request(old: &OldNode, successor: Option<&Server>) -> RestoreRequest {

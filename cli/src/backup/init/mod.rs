@@ -10,7 +10,7 @@ use clap::Args;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use protocol::{
     random::os_random,
-    swarm::{BackupKeys, BackupPolicy, InitBackupsRequest},
+    swarm::{BackupKeys, BackupList, BackupPolicy, BackupSet, InitBackupsRequest},
 };
 use rand::RngExt;
 use swarm_client::{Client, Error};
@@ -22,7 +22,7 @@ use super::{
     recovery_files::{self, RecoveryFiles},
     runs,
 };
-use crate::{connection::Connection, text};
+use crate::{connection::Connection, question::Question, text};
 
 const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
 const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
@@ -46,6 +46,9 @@ pub(crate) struct InitBackups {
     /// File with the passphrase that encrypts the backups [default: a random passphrase]
     #[arg(long, value_name = "PATH")]
     passphrase_file: Option<PathBuf>,
+    /// Do not ask before the cluster leaves the snapshots at its present destination behind
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     policy: PolicyFlags,
 }
@@ -58,11 +61,13 @@ pub(super) async fn run(flags: InitBackups, connection: &Connection) -> Result<(
     if flags.recovery_file.as_os_str() == "-" {
         return Err(Error::usage("--recovery-file must name a file"));
     }
-    let files = RecoveryFiles::read(&flags.recovery_file)?;
 
     let mut client = connection.open().await?;
+    let cluster = client.until_answered(async |client| client.cluster("default").await).await?;
+    let files = RecoveryFiles::read(&flags.recovery_file, &cluster.id)?;
     let of_cluster = calls::keys(&mut client).await?;
-    let policy = changed_policy(&mut client, &flags.policy).await?;
+    let list = calls::list(&mut client, None).await?;
+    let policy = changed_policy(&list, &flags.policy)?;
 
     let server = match &given {
         Location::Sftp(location) => Some(SshServer::resolve(location).await?),
@@ -85,6 +90,9 @@ pub(super) async fn run(flags: InitBackups, connection: &Connection) -> Result<(
         keys.variables =
             s3_variables(|name| env::var(name).ok(), known.copied())?.into_iter().collect();
     }
+    if leaves_snapshots_behind(&list, &keys.destination) {
+        confirm_change(&list.destination, flags.yes).await?;
+    }
     let access = match &server {
         Some(server) => Some(Box::pin(server.grant_access(&mut keys, &earlier, &files)).await?),
         None => None,
@@ -101,20 +109,37 @@ pub(super) async fn run(flags: InitBackups, connection: &Connection) -> Result<(
     outcome
 }
 
-/// Returns the policy to store, or `None` if the present one stays.
-async fn changed_policy(
-    client: &mut Client,
-    flags: &PolicyFlags,
-) -> Result<Option<BackupPolicy>, Error> {
-    let list = calls::list(client, None).await?;
+/// Whether the cluster has snapshots at another destination. Like the leader, it compares the destinations as texts.
+fn leaves_snapshots_behind(list: &BackupList, destination: &str) -> bool {
+    let has_snapshots = |set: &BackupSet| {
+        set.items.iter().any(|item| item.saved_at > 0) || !set.ended_items.is_empty()
+    };
 
+    list.destination != destination && list.sets.iter().any(has_snapshots)
+}
+
+async fn confirm_change(present: &str, has_agreed: bool) -> Result<(), Error> {
+    text::report_line(format!(
+        "The cluster has snapshots at {present}. With another destination, it forgets them and can \
+         no longer restore them, unless you have first copied all files there. They are not deleted."
+    ));
+
+    if has_agreed {
+        return Ok(());
+    }
+    let text = "Change the destination?";
+    Question { text, refusal: "nothing was changed", remedy: "add --yes" }.ask().await
+}
+
+/// Returns the policy to store, or `None` if the present one stays.
+fn changed_policy(list: &BackupList, flags: &PolicyFlags) -> Result<Option<BackupPolicy>, Error> {
     let policy = if list.destination.is_empty() {
         let time_zone = local_zone_name().unwrap_or_default();
         BackupPolicy { time_zone, ..BackupPolicy::standard() }
     } else if flags.is_empty() {
         return Ok(None);
     } else {
-        list.policy.unwrap_or_default()
+        list.policy.clone().unwrap_or_default()
     };
     flags.applied_to(policy).map(Some)
 }
@@ -210,7 +235,22 @@ async fn send_keys(
 
 #[cfg(test)]
 mod tests {
+    use protocol::swarm::BackupItem;
+
     use super::*;
+
+    #[test]
+    fn only_another_destination_leaves_snapshots_behind() {
+        let saved_at = |saved_at| {
+            let items = vec![BackupItem { saved_at, ..Default::default() }];
+            let sets = vec![BackupSet { items, ..Default::default() }];
+            BackupList { destination: "/first".into(), sets, ..Default::default() }
+        };
+
+        assert!(leaves_snapshots_behind(&saved_at(100), "/second"));
+        assert!(!leaves_snapshots_behind(&saved_at(100), "/first"));
+        assert!(!leaves_snapshots_behind(&saved_at(0), "/second"));
+    }
 
     fn variables(set: &[(&str, &str)], known: Option<&BackupKeys>) -> Result<Vec<String>, Error> {
         let environment =

@@ -160,12 +160,32 @@ impl Restoration {
         }
     }
 
-    /// Shows each piece of data with its age, the notices and the refusals. Then it asks, unless the user `has_agreed` with
-    /// `--yes`.
-    pub(crate) async fn confirm(&self, question: &str, has_agreed: bool) -> Result<(), Error> {
+    /// Shows each piece of data with its age, the notices and the refusals.
+    pub(crate) fn show(&self) {
         let plan = self.planned();
         text::report(&plan_page(plan));
         text::findings::print_all(&FindingCode::BackupIncomplete.for_each_of(&plan.refusals));
+    }
+
+    /// Names the snapshot of release 0.6, for a user who is about to give data up. A plan uses that snapshot only if the cluster
+    /// has saved no data yet.
+    pub(crate) async fn name_unused_old_snapshot(&self, client: &Client) {
+        if matches!(self.source, Source::Old(_)) || self.planned().refusals.is_empty() {
+            return;
+        }
+
+        let advice = match calls::old_snapshots(client).await {
+            Ok(snapshots) => old::describe_newest(&snapshots),
+            Err(error) => Some(format!("cannot look for snapshots of release 0.6: {error}")),
+        };
+        if let Some(advice) = advice {
+            text::findings::print(&[FindingCode::BackupIncomplete.general(advice)]);
+        }
+    }
+
+    /// Shows the plan. Then it asks, unless the user `has_agreed` with `--yes`.
+    pub(crate) async fn confirm(&self, question: &str, has_agreed: bool) -> Result<(), Error> {
+        self.show();
 
         if has_agreed {
             return Ok(());

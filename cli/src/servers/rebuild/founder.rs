@@ -31,6 +31,8 @@ const REHEARSAL_WARNING: &str = "This is a rehearsal: it sends no notifications 
 pub(super) struct RebuildNote {
     pub(super) is_rehearsal: bool,
     pub(super) saved: SavedCluster,
+    /// The servers in the order of the first command, which decides the pairs with the lost nodes.
+    logins: Vec<String>,
 }
 
 /// What the user has asked for.
@@ -51,6 +53,11 @@ impl RebuildNote {
         let is_restored = server.cluster_id().as_ref() == Some(&note.saved.cluster_id)
             && note.saved.node(server.node_id.as_ref()?).is_some();
         is_restored.then_some(note)
+    }
+
+    /// Returns the position that a server had in the first command. Those that were added later come last.
+    pub(super) fn rank_of(&self, login: &str) -> usize {
+        self.logins.iter().position(|known| known == login).unwrap_or(self.logins.len())
     }
 
     fn parse(text: &str) -> Option<Self> {
@@ -89,7 +96,8 @@ impl Founding<'_> {
 
         let chosen =
             saved.choose_founder(&Vec::from_iter(blank_servers.iter().map(|one| one.hostname())));
-        let note = RebuildNote { is_rehearsal: self.is_rehearsal, saved };
+        let logins = servers.iter().map(|server| server.destination.to_string()).collect();
+        let note = RebuildNote { is_rehearsal: self.is_rehearsal, saved, logins };
         self.restore(blank_servers[chosen], &addresses[chosen].to_string(), &note).await?;
         Ok((blank[chosen], note))
     }
@@ -190,10 +198,23 @@ impl Founding<'_> {
 mod tests {
     use super::*;
 
+    fn note() -> RebuildNote {
+        let logins = vec!["root@e".to_owned(), "root@d".to_owned()];
+        RebuildNote { is_rehearsal: true, saved: SavedCluster::default(), logins }
+    }
+
+    #[test]
+    fn repetition_keeps_the_first_order_of_the_servers() {
+        let mut logins = ["root@added", "root@d", "root@e"];
+
+        logins.sort_by_key(|login| note().rank_of(login));
+
+        assert_eq!(logins, ["root@e", "root@d", "root@added"]);
+    }
+
     #[test]
     fn damaged_note_is_no_note() {
-        let note = RebuildNote { is_rehearsal: true, saved: SavedCluster::default() };
-        let whole = serde_json::to_string(&note).unwrap();
+        let whole = serde_json::to_string(&note()).unwrap();
 
         assert!(RebuildNote::parse(&whole).is_some());
         assert!((0..whole.len()).all(|length| RebuildNote::parse(&whole[..length]).is_none()));

@@ -2,6 +2,7 @@
 //! done, so a repetition finishes an interrupted command.
 
 mod closing;
+mod data;
 mod founder;
 mod saved_cluster;
 
@@ -13,8 +14,8 @@ use futures_util::future::try_join_all;
 use protocol::{
     finding::FindingCode,
     swarm::{
-        AddManagerAddressRequest, BackupKeys, RebalanceRequest, RestoreRequest, ServiceSummary,
-        local_node_client::LocalNodeClient, restore_request::Scope,
+        AddManagerAddressRequest, BackupKeys, BackupStanding, RebalanceRequest, ServiceSummary,
+        local_node_client::LocalNodeClient,
     },
     wire::{Node, NodeRole},
 };
@@ -88,6 +89,7 @@ pub(crate) async fn run(flags: RebuildCluster) -> Result<(), Error> {
     servers[position].run(&["start_daemon"]).await?;
     let client = &mut formation::connect(&servers[position]).await?;
     check_is_same_backup(client, &servers[position], &keys).await?;
+    check_is_unfinished(client, &servers[position]).await?;
     servers[position].node_id = Some(client.node_id.clone());
 
     let closing = Closing::read(client, flags.context_choice(), &servers[position]).await?;
@@ -97,26 +99,18 @@ pub(crate) async fn run(flags: RebuildCluster) -> Result<(), Error> {
     Box::pin(replace_lost_nodes(client, &flags, &note, &lost, &servers)).await?;
     closing.save_context()?;
 
-    let unfinished =
-        |error| Error::Failed(format!("{error}. To finish the rebuild, repeat this command"));
-    let refusals = Box::pin(restore_data(client, &flags, &lost)).await.map_err(unfinished)?;
-    for node in &lost {
-        settle_services(client, &flags, node).await?;
-    }
+    Box::pin(data::bring_back(client, &flags, &lost)).await?;
 
     let services = handover::active_services(client).await?;
     let outcome = handover::await_services(client, &services).await;
     spread(client, &services).await;
-
     text::print(&closing.remaining_steps())?;
-    outcome.map_err(unfinished)?;
-    if !refusals.is_empty() && !handover::accepts_loss(&flags.accepted) {
-        return Err(Error::Failed(format!(
-            "{}. To go on without that data, repeat this command with --accept volume-empty",
-            refusals.join("; ")
-        )));
-    }
-    servers[position].run(&["end_rebuild"]).await.map(drop)
+
+    // A repetition could do nothing for a service that does not run, and the note would let it remove nodes without asking.
+    servers[position].run(&["end_rebuild"]).await?;
+    outcome.map_err(|error| {
+        Error::Failed(format!("the rebuild is complete, but not all services run: {error}"))
+    })
 }
 
 /// Returns the position of the server that is the restored manager, and its note.
@@ -160,6 +154,19 @@ async fn check_is_same_backup(
 
     if stored.is_some_and(|stored| stored.passphrase != keys.passphrase) {
         return Err(founder.in_other_cluster());
+    }
+    Ok(())
+}
+
+/// Fails if the cluster has gone into use since an interrupted command has left its note.
+async fn check_is_unfinished(client: &mut Client, founder: &Server) -> Result<(), Error> {
+    let list = calls::list(client, None).await.map_err(|error| founder.error(error))?;
+
+    if !list.destination.is_empty() && list.standing() == BackupStanding::Writer {
+        return Err(founder.error(
+            "its cluster makes backups again, so its rebuild is over: use `swarmctl node replace` \
+             for a lost server, and `swarmctl restore` for data",
+        ));
     }
     Ok(())
 }
@@ -217,7 +224,10 @@ async fn find_lost_nodes<'l>(
 
     let is_new =
         |server: &&Server| server.node_id.as_ref().is_some_and(|id| note.saved.node(id).is_none());
-    let new_servers = Vec::from_iter(servers.iter().filter(is_new));
+    let mut new_servers = Vec::from_iter(servers.iter().filter(is_new));
+    new_servers.sort_by_key(|server| {
+        (note.rank_of(&server.destination.to_string()), server.node_id.clone())
+    });
     let successors = pair(&lost, &Vec::from_iter(new_servers.iter().map(|one| one.hostname())));
 
     let pairs = lost.into_iter().zip(successors);
@@ -248,10 +258,11 @@ async fn replace_lost_nodes(
         }
     }
 
-    // Two managers fail more often than one.
+    // Two managers fail more often than one, so the founder stays alone unless the cluster had two before.
     let heirs = lost.iter().filter(|node| node.saved.is_manager() && node.successor.is_some());
-    let old_count = note.saved.nodes.iter().filter(|node| node.is_manager()).count();
-    let promotes = heirs.count() > 1 || old_count == 2;
+    let reaches_three_managers = heirs.count() >= 2;
+    let had_two_managers = note.saved.nodes.iter().filter(|node| node.is_manager()).count() == 2;
+    let promotes = reaches_three_managers || had_two_managers;
 
     for LostNode { saved, successor } in lost {
         let Some(server) = successor else {
@@ -292,54 +303,6 @@ fn check_may_remove(node: &SavedNode, address: &str, flags: &RebuildCluster) -> 
          --accept {code}",
         node.hostname
     )))
-}
-
-/// Restores all data that can be restored, and says why the rest cannot.
-async fn restore_data(
-    client: &mut Client,
-    flags: &RebuildCluster,
-    lost: &[LostNode<'_>],
-) -> Result<Vec<String>, Error> {
-    let successors = lost
-        .iter()
-        .filter_map(|node| Some((node.saved.id.clone(), node.successor?.node_id.clone()?)));
-    let request = RestoreRequest {
-        scope: Some(Scope::AllLostData(true)),
-        successors: successors.collect(),
-        ..Default::default()
-    };
-
-    let Some(mut restore) = handover::plan_restore(client, request).await? else {
-        return Ok(Vec::new());
-    };
-
-    let has_nothing_to_lose = restore.planned().steps.is_empty();
-    restore.confirm("Restore this data?", flags.yes || has_nothing_to_lose).await?;
-
-    let refusals = restore.take_refusals();
-    Box::pin(restore.run(client)).await?;
-    Ok(refusals)
-}
-
-/// Moves the remaining pins of a lost node, and names its data that has not come back.
-async fn settle_services(
-    client: &mut Client,
-    flags: &RebuildCluster,
-    node: &LostNode<'_>,
-) -> Result<(), Error> {
-    let mut unsaved = handover::plan(client, &node.saved.id, None).await?.data;
-    unsaved.retain(|data| !data.is_replicated);
-
-    let findings = unsaved.iter().map(|data| {
-        let finding = handover::describe_unsaved(data, &node.saved.hostname);
-        finding.with_remedy("its services wait, unless you add --accept volume-empty")
-    });
-    text::findings::print_all(&Vec::from_iter(findings));
-
-    if !handover::accepts_loss(&flags.accepted) {
-        unsaved.clear();
-    }
-    handover::move_services(client, &node.saved.id, node.successor, &unsaved).await
 }
 
 /// Spreads the replicas, which have all started on the founder before the other servers joined.

@@ -18,6 +18,7 @@ fn destination_and_recovery_file_belong_to_one_cluster() {
     let scene = Scene { manager: &first, folder: &folder };
     scene.wrong_destination_does_not_block_the_right_one();
     scene.policy_and_recovery_file_come_from_the_cluster();
+    scene.other_destination_needs_consent();
     Scene { manager: &Daemon::start(), folder: &folder }.second_cluster_is_refused();
 
     first.kill();
@@ -48,7 +49,7 @@ impl Scene<'_> {
         assert!(!self.path("recovery.json").exists());
 
         self.init();
-        assert!(!self.path("recovery.json.pending").exists());
+        assert_eq!(self.run("find . -name '*.pending'"), "");
     }
 
     fn policy_and_recovery_file_come_from_the_cluster(&self) {
@@ -60,6 +61,14 @@ impl Scene<'_> {
         self.run("swarmctl backup recovery-file copy.json");
         assert_eq!(self.read("copy.json"), self.read("recovery.json"));
         assert_has(&self.fail("swarmctl backup recovery-file file"), "already exists");
+    }
+
+    fn other_destination_needs_consent(&self) {
+        let refusal = self.fail(r#"swarmctl backup init "$PWD/other" --recovery-file other.json"#);
+
+        assert_has(&refusal, "it forgets them");
+        assert_has(&refusal, "nothing was changed: add --yes");
+        assert!(!self.path("other").exists());
     }
 
     fn second_cluster_is_refused(&self) {

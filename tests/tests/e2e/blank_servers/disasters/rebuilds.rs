@@ -63,6 +63,26 @@ fn only_server_is_rebuilt_from_the_recovery_file_once_it_is_off() {
 
 #[test]
 #[ignore = "long, and needs a Docker Engine: --include-ignored"]
+fn unsaved_volume_of_the_restored_manager_can_be_given_up() {
+    const REBUILD: &str = "swarmctl cluster rebuild recovery.json root@d --yes";
+    let mut site = Site::start(&["a"], &["d"]);
+    site.init_backups();
+    site.run("swarmctl backup update --saved-elsewhere-add shop_data");
+    site.deploy(DATABASE);
+    site.in_task("shop_db", "echo row >/data/rows");
+    site.operate("swarmctl backup run");
+    site.power_off("a");
+
+    let refusal = site.refused(REBUILD);
+    assert_has(&refusal, "no snapshot has volume shop_data");
+    assert_has(&refusal, "--accept volume-empty");
+
+    site.operate(&format!("{REBUILD} --accept volume-empty"));
+    assert_eq!(site.in_task("shop_db", "busybox ls /data"), "");
+}
+
+#[test]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn three_servers_are_rebuilt_with_https_and_data_although_the_command_is_killed() {
     const REBUILD: &str = "swarmctl cluster rebuild recovery.json root@d root@e root@f --use --yes";
     let mut site = Site::start(&["a", "b", "c"], &["d", "e", "f"]);

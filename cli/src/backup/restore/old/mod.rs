@@ -1,6 +1,9 @@
 //! Restores from a snapshot of release 0.6. That is one file with the data of all projects, which this process downloads and
 //! sends to the nodes, as `volume restore` does.
 
+#[cfg(test)]
+mod tests;
+
 use std::{env, path::Path};
 
 use backup::Passphrase;
@@ -13,13 +16,14 @@ use protocol::{
         RestoreSource, RestoreStep, RestoredServices, SavedGroup, SavedVolume, VolumeCatalog,
         restore_request::Scope,
     },
-    wire::{ListServicesRequest, ServiceSpec},
+    wire::{ListServicesRequest, Node, ServiceSpec},
 };
 use rollout::NAMESPACE_LABEL;
 use swarm_client::{Client, Error, error::reason};
 
 use crate::{
     backup::{calls, fetch, times},
+    servers::formation,
     text,
     volume::restore::{self, Archives, VolumeSelection},
 };
@@ -63,7 +67,14 @@ impl OldRestore {
             Vec::from_iter(listed.into_inner().services.into_iter().filter_map(|one| one.spec));
 
         let choice = match scope {
-            Scope::Services(wanted) => of_services(&catalog, wanted, &specs),
+            Scope::Services(wanted) => {
+                let mut choice = of_services(&catalog, wanted, &specs);
+                let present = restore::present_catalog(client).await?;
+                let nodes = formation::read_nodes(client).await?;
+
+                choice.refuse_data_of_absent_nodes(&catalog, &present, &nodes);
+                choice
+            }
             Scope::LostNodeId(node_id) => {
                 let present = restore::present_catalog(client).await?;
                 of_lost_node(&catalog, &present, &specs, node_id)
@@ -125,6 +136,18 @@ impl OldRestore {
     }
 }
 
+/// Names the newest snapshot with the commands that restore single volumes from it, if there is one.
+pub(super) fn describe_newest(snapshots: &[OldSnapshot]) -> Option<String> {
+    let snapshot = fitting_snapshot(snapshots, 0)?;
+
+    Some(format!(
+        "the snapshot of release 0.6 from {} may have the missing data: run `swarmctl backup fetch \
+         {OLD_BACKUP_FILE}` and `swarmctl volume restore --passphrase-file PATH {OLD_BACKUP_FILE} \
+         VOLUME` with the passphrase of the backups, and repeat this command",
+        times::exact(snapshot.taken_at)
+    ))
+}
+
 fn copies_other_project(scope: &Scope) -> bool {
     matches!(scope, Scope::Services(wanted) if !wanted.from_project.is_empty())
 }
@@ -171,8 +194,18 @@ fn of_services<'c>(
     specs: &[ServiceSpec],
 ) -> Choice<'c> {
     let volumes = catalog.volumes().filter(|volume| is_wanted(volume, wanted, catalog, specs));
+    let mut choice = Choice { volumes: volumes.collect(), ..Default::default() };
 
-    Choice { volumes: volumes.collect(), ..Default::default() }
+    for name in &wanted.services {
+        let alone = RestoredServices { services: vec![name.clone()], ..wanted.clone() };
+        if !choice.volumes.iter().any(|volume| is_wanted(volume, &alone, catalog, specs)) {
+            choice.refusals.push(format!(
+                "no snapshot has data of service {name} up to that time: leave it out to restore \
+                 the others"
+            ));
+        }
+    }
+    choice
 }
 
 fn is_wanted(
@@ -272,6 +305,30 @@ fn saved_copy<'c>(
 }
 
 impl Choice<'_> {
+    /// Refuses the data of a node that may only be cut off, and may still run its tasks.
+    fn refuse_data_of_absent_nodes(
+        &mut self,
+        catalog: &VolumeCatalog,
+        present: &VolumeCatalog,
+        nodes: &[Node],
+    ) {
+        let is_absent = |home: &&SavedGroup| {
+            nodes.iter().any(|node| node.id == home.node_id && !formation::is_ready(node))
+        };
+
+        for home in present.groups.iter().filter(is_absent) {
+            let mut saved = home.volumes.iter().filter_map(|one| saved_copy(catalog, present, one));
+            if saved.any(|volume| self.volumes.contains(&volume)) {
+                self.refusals.push(format!(
+                    "cannot restore {}: node {} is not ready: wait for it, or if it is lost, run {}",
+                    home.label(),
+                    home.node_name,
+                    remedy::replace_node(&home.node_name)
+                ));
+            }
+        }
+    }
+
     fn into_plan(mut self, catalog: &VolumeCatalog, taken_at: i64) -> PlannedRestore {
         let is_chosen = |volume: &SavedVolume| {
             self.volumes.iter().any(|one| one.archive_id == volume.archive_id)
@@ -301,112 +358,5 @@ impl Choice<'_> {
             at: taken_at,
             now: times::now(),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use protocol::swarm::PlaceUses;
-
-    use super::*;
-
-    fn catalog() -> VolumeCatalog {
-        let group = |node: &str, names: &[&str]| SavedGroup {
-            node_id: node.into(),
-            volumes: Vec::from_iter(
-                names.iter().map(|name| SavedVolume { name: (*name).into(), ..Default::default() }),
-            ),
-            ..Default::default()
-        };
-        let mount = |project: &str, service: &str, place: &str, is_written| PlaceUse {
-            project: project.into(),
-            service: service.into(),
-            place: place.into(),
-            is_written,
-            ..Default::default()
-        };
-
-        let uses = vec![
-            mount("shop", "shop_db", "shop_pg", true),
-            mount("shop", "shop_web", "shop_uploads", true),
-            mount("shop", "shop_web", "blog_posts", false),
-            mount("blog", "blog_db", "blog_posts", true),
-            mount("", "db", "lone", true),
-        ];
-        VolumeCatalog {
-            groups: vec![
-                group("n1", &["shop_pg", "lone"]),
-                group("n2", &["shop_uploads", "blog_posts", "unused"]),
-            ],
-            uses: Some(PlaceUses { uses, ..Default::default() }),
-            ..Default::default()
-        }
-    }
-
-    fn selected(project: &str, services: &[&str]) -> Vec<String> {
-        let wanted = RestoredServices {
-            project: project.into(),
-            services: services.iter().map(ToString::to_string).collect(),
-            ..Default::default()
-        };
-        names(&of_services(&catalog(), &wanted, &[]))
-    }
-
-    fn names(choice: &Choice<'_>) -> Vec<String> {
-        choice.volumes.iter().map(|volume| volume.name.clone()).collect()
-    }
-
-    #[test]
-    fn only_the_data_of_the_wanted_services_goes_back() {
-        assert_eq!(selected("shop", &[]), ["shop_pg", "shop_uploads"]);
-        assert_eq!(selected("shop", &["db"]), ["shop_pg"]);
-        assert_eq!(selected("shop", &["shop_db"]), ["shop_pg"]);
-        assert_eq!(selected("", &["db"]), ["lone"]);
-        assert_eq!(selected("", &["unused"]), ["unused"]);
-        assert_eq!(selected("other", &[]), [""; 0]);
-    }
-
-    #[test]
-    fn lost_node_gets_the_data_that_it_has_now() {
-        let mut present = catalog();
-        let [first, second] = &mut present.groups[..] else { panic!("it has two groups") };
-        std::mem::swap(&mut first.volumes[0], &mut second.volumes[1]);
-        first.volumes[1].name = "new".into();
-
-        let saved = catalog();
-        let choice = of_lost_node(&saved, &present, &[], "n1");
-
-        assert_eq!(names(&choice), ["blog_posts"]);
-        assert_eq!(choice.refusals.len(), 1);
-    }
-
-    #[test]
-    fn member_of_a_group_is_not_restored_while_another_has_data() {
-        let member = |name: &str| {
-            let mut spec = ServiceSpec::default();
-            spec.annotations.get_or_insert_default().name = name.into();
-            spec.edit_facts(|facts| facts.group = "etcd".into());
-            spec
-        };
-
-        let saved = catalog();
-        let choice = of_lost_node(&saved, &saved, &[member("shop_db"), member("shop_web")], "n1");
-
-        assert_eq!(names(&choice), [""; 0]);
-        assert!(choice.notices[0].contains("volume release shop_pg"));
-    }
-
-    #[test]
-    fn snapshot_is_the_last_whole_backup_up_to_the_time() {
-        let snapshot = |taken_at, name: &str| OldSnapshot {
-            taken_at,
-            file_name: name.into(),
-            ..Default::default()
-        };
-        let all =
-            [snapshot(30, "db.sql"), snapshot(20, OLD_BACKUP_FILE), snapshot(10, OLD_BACKUP_FILE)];
-        let fitting = |at| fitting_snapshot(&all, at).map(|found| found.taken_at);
-
-        assert_eq!([0, 20, 19, 9].map(fitting), [Some(20), Some(20), Some(10), None]);
     }
 }

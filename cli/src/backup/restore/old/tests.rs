@@ -1,0 +1,145 @@
+//! Which volumes of a snapshot of release 0.6 are restored.
+
+use protocol::{
+    swarm::PlaceUses,
+    wire::{NodeStatus, node_status::State},
+};
+
+use super::*;
+
+fn catalog() -> VolumeCatalog {
+    let group = |node: &str, names: &[&str]| SavedGroup {
+        node_id: node.into(),
+        volumes: Vec::from_iter(
+            names.iter().map(|name| SavedVolume { name: (*name).into(), ..Default::default() }),
+        ),
+        ..Default::default()
+    };
+    let mount = |project: &str, service: &str, place: &str, is_written| PlaceUse {
+        project: project.into(),
+        service: service.into(),
+        place: place.into(),
+        is_written,
+        ..Default::default()
+    };
+
+    let uses = vec![
+        mount("shop", "shop_db", "shop_pg", true),
+        mount("shop", "shop_web", "shop_uploads", true),
+        mount("shop", "shop_web", "blog_posts", false),
+        mount("blog", "blog_db", "blog_posts", true),
+        mount("", "db", "lone", true),
+    ];
+    VolumeCatalog {
+        groups: vec![
+            group("n1", &["shop_pg", "lone"]),
+            group("n2", &["shop_uploads", "blog_posts", "unused"]),
+        ],
+        uses: Some(PlaceUses { uses, ..Default::default() }),
+        ..Default::default()
+    }
+}
+
+fn wanted(project: &str, services: &[&str]) -> RestoredServices {
+    RestoredServices {
+        project: project.into(),
+        services: services.iter().map(ToString::to_string).collect(),
+        ..Default::default()
+    }
+}
+
+fn selected(project: &str, services: &[&str]) -> Vec<String> {
+    names(&of_services(&catalog(), &wanted(project, services), &[]))
+}
+
+fn names(choice: &Choice<'_>) -> Vec<String> {
+    choice.volumes.iter().map(|volume| volume.name.clone()).collect()
+}
+
+#[test]
+fn only_the_data_of_the_wanted_services_goes_back() {
+    assert_eq!(selected("shop", &[]), ["shop_pg", "shop_uploads"]);
+    assert_eq!(selected("shop", &["db"]), ["shop_pg"]);
+    assert_eq!(selected("shop", &["shop_db"]), ["shop_pg"]);
+    assert_eq!(selected("", &["db"]), ["lone"]);
+    assert_eq!(selected("", &["unused"]), ["unused"]);
+    assert_eq!(selected("other", &[]), [""; 0]);
+}
+
+#[test]
+fn each_named_service_needs_a_volume() {
+    let refusals = |names| of_services(&catalog(), &wanted("shop", names), &[]).refusals;
+
+    assert_eq!(refusals(&["db", "web"]), [""; 0]);
+    assert!(refusals(&["db", "cron"])[0].contains("service cron"));
+}
+
+#[test]
+fn data_stays_on_a_node_that_is_not_ready() {
+    let refusals = |id: &str, state: State| {
+        let status = Some(NodeStatus { state: state.into(), ..Default::default() });
+        let nodes = [Node { id: id.into(), status, ..Default::default() }];
+        let saved = catalog();
+
+        let mut choice = of_services(&saved, &wanted("shop", &["db"]), &[]);
+        choice.refuse_data_of_absent_nodes(&saved, &saved, &nodes);
+        choice.refusals
+    };
+
+    assert!(refusals("n1", State::Down)[0].contains("swarmctl node replace"));
+    assert_eq!(refusals("n1", State::Ready), [""; 0]);
+    // The node with the data is removed, and the other one does not matter.
+    assert_eq!(refusals("n2", State::Down), [""; 0]);
+}
+
+#[test]
+fn advice_names_only_a_whole_backup() {
+    let snapshot = |name: &str| OldSnapshot { file_name: name.into(), ..Default::default() };
+
+    assert_eq!(describe_newest(&[snapshot("db.sql")]), None);
+    assert!(describe_newest(&[snapshot(OLD_BACKUP_FILE)]).unwrap().contains("volume restore"));
+}
+
+#[test]
+fn lost_node_gets_the_data_that_it_has_now() {
+    let mut present = catalog();
+    let [first, second] = &mut present.groups[..] else { panic!("it has two groups") };
+    std::mem::swap(&mut first.volumes[0], &mut second.volumes[1]);
+    first.volumes[1].name = "new".into();
+
+    let saved = catalog();
+    let choice = of_lost_node(&saved, &present, &[], "n1");
+
+    assert_eq!(names(&choice), ["blog_posts"]);
+    assert_eq!(choice.refusals.len(), 1);
+}
+
+#[test]
+fn member_of_a_group_is_not_restored_while_another_has_data() {
+    let member = |name: &str| {
+        let mut spec = ServiceSpec::default();
+        spec.annotations.get_or_insert_default().name = name.into();
+        spec.edit_facts(|facts| facts.group = "etcd".into());
+        spec
+    };
+
+    let saved = catalog();
+    let choice = of_lost_node(&saved, &saved, &[member("shop_db"), member("shop_web")], "n1");
+
+    assert_eq!(names(&choice), [""; 0]);
+    assert!(choice.notices[0].contains("volume release shop_pg"));
+}
+
+#[test]
+fn snapshot_is_the_last_whole_backup_up_to_the_time() {
+    let snapshot = |taken_at, name: &str| OldSnapshot {
+        taken_at,
+        file_name: name.into(),
+        ..Default::default()
+    };
+    let all =
+        [snapshot(30, "db.sql"), snapshot(20, OLD_BACKUP_FILE), snapshot(10, OLD_BACKUP_FILE)];
+    let fitting = |at| fitting_snapshot(&all, at).map(|found| found.taken_at);
+
+    assert_eq!([0, 20, 19, 9].map(fitting), [Some(20), Some(20), Some(10), None]);
+}

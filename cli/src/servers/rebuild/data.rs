@@ -1,0 +1,154 @@
+//! Restores the data of a rebuilt cluster, and settles what no snapshot has.
+
+use protocol::{
+    finding::FindingCode,
+    remedy,
+    swarm::{
+        BindVolumeRequest, CopyFault, LocalVolume, LostData, RestoreRequest, restore_request::Scope,
+    },
+};
+use swarm_client::{Client, Error};
+
+use super::{LostNode, RebuildCluster};
+use crate::{question::Question, servers::handover, text};
+
+/// What the plan of the restore has said about the data that it leaves out.
+#[derive(Default)]
+struct Omissions {
+    refusals: Vec<String>,
+    notices: Vec<String>,
+}
+
+/// Restores all data that has a snapshot. Fails if other data is missing, unless the user gives that up.
+pub(super) async fn bring_back(
+    client: &mut Client,
+    flags: &RebuildCluster,
+    lost: &[LostNode<'_>],
+) -> Result<(), Error> {
+    let omissions = Box::pin(restore(client, flags, lost)).await.map_err(|error| {
+        Error::Failed(format!("{error}. To finish the rebuild, repeat this command"))
+    })?;
+    let gives_up = handover::accepts_loss(&flags.accepted);
+
+    let mut unsaved = settle_founder(client, &omissions.notices, gives_up).await?;
+    for node in lost {
+        unsaved.extend(settle_lost_node(client, node, gives_up).await?);
+    }
+
+    if gives_up {
+        text::findings::print_all(&FindingCode::BackupIncomplete.for_each_of(&unsaved));
+        return Ok(());
+    }
+    // The refusals mostly name the same data, and were shown with the plan.
+    let causes = if unsaved.is_empty() { omissions.refusals } else { unsaved };
+    if causes.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Failed(format!(
+        "{}. To finish the rebuild, restore that data by hand and repeat this command, or repeat it \
+         with --accept volume-empty",
+        causes.join("; ")
+    )))
+}
+
+async fn restore(
+    client: &mut Client,
+    flags: &RebuildCluster,
+    lost: &[LostNode<'_>],
+) -> Result<Omissions, Error> {
+    let successors = lost
+        .iter()
+        .filter_map(|node| Some((node.saved.id.clone(), node.successor?.node_id.clone()?)));
+    let request = RestoreRequest {
+        scope: Some(Scope::AllLostData(true)),
+        successors: successors.collect(),
+        ..Default::default()
+    };
+
+    let Some(mut restore) = handover::plan_restore(client, request).await? else {
+        return Ok(Omissions::default());
+    };
+    restore.show();
+    restore.name_unused_old_snapshot(client).await;
+
+    let has_nothing_to_lose = restore.planned().steps.is_empty();
+    if !flags.yes && !has_nothing_to_lose {
+        let refusal = "the cluster has its new nodes, but no data was restored";
+        Question { text: "Restore this data?", refusal, remedy: "add --yes" }.ask().await?;
+    }
+
+    let notices = restore.planned().notices.clone();
+    let refusals = restore.take_refusals();
+    Box::pin(restore.run(client)).await?;
+    Ok(Omissions { refusals, notices })
+}
+
+/// Names the volumes of the restored manager that have not come back, and releases them if the user `gives_up` that data. That
+/// node has its old ID, so it is not among the lost ones.
+async fn settle_founder(
+    client: &mut Client,
+    notices: &[String],
+    gives_up: bool,
+) -> Result<Vec<String>, Error> {
+    let node_id = client.node_id.clone();
+    let list = async |client: &mut Client| client.local_volumes(Some(&node_id)).await;
+    let mut volumes = client.until_answered(list).await?.volumes;
+    volumes.retain(|volume| volume.node_id == node_id && is_unsaved(volume, notices));
+
+    if gives_up {
+        for volume in &volumes {
+            let name = volume.name.clone();
+            let request =
+                BindVolumeRequest { name, node_id: node_id.clone(), ..Default::default() };
+            client.volume_data().release_volume(request).await?;
+        }
+    }
+
+    let describe = |volume: &LocalVolume| {
+        format!("no snapshot has volume {} of the restored manager", volume.name)
+    };
+    Ok(volumes.iter().map(describe).collect())
+}
+
+/// Whether a volume is missing after the restore. That of a member of a group does not count if a notice says how it rejoins.
+fn is_unsaved(volume: &LocalVolume, notices: &[String]) -> bool {
+    let release = remedy::release_volume(&volume.name).to_string();
+    let rejoins = notices.iter().any(|notice| notice.contains(&release));
+
+    volume.standing == CopyFault::Missing.adjective() && !rejoins
+}
+
+/// Moves the remaining pins of a lost node. Names its data that has not come back, and releases that if the user `gives_up` on it.
+async fn settle_lost_node(
+    client: &mut Client,
+    node: &LostNode<'_>,
+    gives_up: bool,
+) -> Result<Vec<String>, Error> {
+    let mut unsaved = handover::plan(client, &node.saved.id, None).await?.data;
+    unsaved.retain(|data| !data.is_replicated);
+
+    let abandoned: &[LostData] = if gives_up { &unsaved } else { &[] };
+    handover::move_services(client, &node.saved.id, node.successor, abandoned).await?;
+
+    let describe = |data| handover::describe_unsaved(data, &node.saved.hostname).message;
+    Ok(unsaved.iter().map(describe).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_volume_is_unsaved_unless_it_rejoins_its_group() {
+        let volume = |name: &str, fault: CopyFault| LocalVolume {
+            name: name.into(),
+            standing: fault.adjective().into(),
+            ..Default::default()
+        };
+        let notices = [format!("let it rejoin with {}", remedy::release_volume("kv_first"))];
+
+        assert!(is_unsaved(&volume("kv", CopyFault::Missing), &notices));
+        assert!(!is_unsaved(&volume("kv", CopyFault::None), &notices));
+        assert!(!is_unsaved(&volume("kv_first", CopyFault::Missing), &notices));
+    }
+}
