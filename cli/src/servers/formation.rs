@@ -46,7 +46,7 @@ pub(super) async fn read_cluster(client: &mut Client) -> Result<Cluster, Error> 
     client.until_answered(async |client| client.cluster("default").await).await
 }
 
-pub(crate) async fn read_nodes(client: &mut Client) -> Result<Vec<Node>, Error> {
+pub(super) async fn read_nodes(client: &mut Client) -> Result<Vec<Node>, Error> {
     client.until_answered(async |client| client.all_nodes().await).await
 }
 
@@ -230,7 +230,7 @@ pub(crate) fn is_meant_to_manage(node: &Node) -> bool {
     node.spec.as_ref().is_some_and(|spec| spec.desired_role() == NodeRole::Manager)
 }
 
-pub(crate) fn is_ready(node: &Node) -> bool {
+pub(super) fn is_ready(node: &Node) -> bool {
     node.status.as_ref().is_some_and(|status| status.state() == State::Ready)
 }
 

@@ -28,6 +28,6 @@ pub use self::{
     programs::Programs,
     relay::Relay,
     repository::{Repository, SavedFile},
-    snapshot::{Snapshot, VanishedFiles},
+    snapshot::Snapshot,
     state::{STATE_FILE, SavedState, StateFolder},
 };

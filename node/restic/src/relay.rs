@@ -21,7 +21,7 @@ use crate::{
     error::Error,
     process::Launch,
     programs::{Programs, Route},
-    snapshot::{Snapshot, VanishedFiles, add_backup, restore_folder},
+    snapshot::{Snapshot, add_backup, restore_folder},
     workspace::Workspace,
 };
 
@@ -115,13 +115,12 @@ impl Relay {
         &self,
         folders: &[PathBuf],
         parent_id: Option<&str>,
-        vanished_files: VanishedFiles,
     ) -> Result<Snapshot, Error> {
         let mut launch = self.restic();
         add_backup(&mut launch, parent_id)?;
         launch.command.arg("--").args(folders);
 
-        Snapshot::of(&launch.run().await?, vanished_files, &self.programs)
+        Snapshot::of(&launch.run().await?, &self.programs)
     }
 
     /// Restores one folder of a snapshot below `target`, which must not exist. Returns where that folder is. It takes no lock.

@@ -22,10 +22,7 @@ use crate::{
     process::{Ending, Launch, Process},
     programs::Route,
     remote,
-    snapshot::{
-        ListedEntry, ListedSnapshot, Snapshot, VanishedFiles, add_backup, check_id, is_id,
-        json_lines,
-    },
+    snapshot::{ListedEntry, ListedSnapshot, Snapshot, add_backup, check_id, is_id, json_lines},
     workspace::Workspace,
 };
 
@@ -181,7 +178,7 @@ impl Repository {
     /// Waits for the end of `restic backup`. An incomplete snapshot is deleted if possible.
     pub(crate) async fn complete_snapshot(&self, process: Process) -> Result<Snapshot, Error> {
         let finished = process.finish().await?;
-        let snapshot = Snapshot::of(&finished, VanishedFiles::Defect, &self.destination.programs)?;
+        let snapshot = Snapshot::of(&finished, &self.destination.programs)?;
         let Some(defect) = &snapshot.defect else { return Ok(snapshot) };
 
         self.restic(&["forget", &snapshot.id])?.run().await.ok();

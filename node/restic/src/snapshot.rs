@@ -30,13 +30,6 @@ pub struct Snapshot {
     pub defect: Option<String>,
 }
 
-/// What it means if files vanish while restic saves their folder.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum VanishedFiles {
-    Expected,
-    Defect,
-}
-
 /// The last line of `restic backup --json`.
 #[derive(Deserialize)]
 struct Summary {
@@ -110,11 +103,7 @@ pub(crate) fn add_backup(launch: &mut Launch, parent_id: Option<&str>) -> Result
 
 impl Snapshot {
     /// Reads the result of `restic backup --json`.
-    pub(crate) fn of(
-        finished: &Finished,
-        vanished_files: VanishedFiles,
-        programs: &Programs,
-    ) -> Result<Self, Error> {
+    pub(crate) fn of(finished: &Finished, programs: &Programs) -> Result<Self, Error> {
         let is_incomplete = finished.status.code() == Some(EXIT_INCOMPLETE);
         if !finished.status.success() && !is_incomplete {
             return Err(finished.failure());
@@ -125,11 +114,8 @@ impl Snapshot {
         let id = full_id(&summary.snapshot_id, &programs.cache());
 
         let transcript = &finished.transcript;
-        let defect = match (&transcript.failed_file, &transcript.vanished) {
-            (Some(failure), _) => Some(failure.clone()),
-            (None, Some(file)) => (vanished_files == VanishedFiles::Defect).then(|| file.clone()),
-            (None, None) => is_incomplete.then(|| finished.failure().to_string()),
-        };
+        let named_file = transcript.failed_file.clone().or_else(|| transcript.vanished.clone());
+        let defect = named_file.or_else(|| is_incomplete.then(|| finished.failure().to_string()));
         // This is all that restic says about a missing argument.
         let skipped = transcript.complaint.clone().filter(|text| text.ends_with(", skipping"));
 

@@ -51,8 +51,8 @@ impl StandIn {
         Repository::named(self.destination(), "cluster")
     }
 
-    async fn save(&self, vanished_files: VanishedFiles) -> Result<Snapshot, Error> {
-        Relay::open(&self.programs, "password")?.save(&[], None, vanished_files).await
+    async fn save(&self) -> Result<Snapshot, Error> {
+        Relay::open(&self.programs, "password")?.save(&[], None).await
     }
 
     async fn restore(&self, path: &str) -> Result<PathBuf, Error> {
@@ -71,23 +71,17 @@ async fn output_of_any_other_program_is_an_error() {
     assert!(repository.newest_state().await.is_err());
     assert!(repository.check_snapshots(&[id()]).await.is_err());
     assert!(repository.read_file(&id(), "/a").try_next().await.is_err());
-    assert_eq!(stand_in.save(VanishedFiles::Defect).await, Err(Error::unreadable_output()));
+    assert_eq!(stand_in.save().await, Err(Error::unreadable_output()));
 }
 
 #[tokio::test]
-async fn exit_code_3_is_a_defect_unless_files_have_only_vanished_as_expected() {
+async fn exit_code_3_is_a_defect_whatever_restic_says() {
     let error = |number| format!(r#"echo '{{"error":{{"Err":{number}}},"item":"/a"}}' >&2"#);
 
-    for (messages, vanished_files, is_defect) in [
-        (error(2), VanishedFiles::Expected, false),
-        (error(2), VanishedFiles::Defect, true),
-        (format!("{}; {}", error(2), error(5)), VanishedFiles::Expected, true),
-        ("true".to_owned(), VanishedFiles::Expected, true),
-    ] {
+    for messages in [error(2), error(5), "true".to_owned()] {
         let stand_in = StandIn::new(&format!("{messages}; {SUMMARY}; exit 3"));
-        let snapshot = stand_in.save(vanished_files).await.unwrap();
 
-        assert_eq!(snapshot.defect.is_some(), is_defect, "{messages}");
+        assert!(stand_in.save().await.unwrap().defect.is_some(), "{messages}");
     }
 }
 
@@ -126,7 +120,7 @@ async fn restic_is_ended_instead_of_waiting_for_its_retries() {
     let retry = "Save(<data/1>) returned error, retrying after 31.2s: 500 Internal Server Error";
     let stand_in = StandIn::new(&format!("echo '{retry}' >&2; exec sleep 900"));
 
-    let error = stand_in.save(VanishedFiles::Defect).await.unwrap_err();
+    let error = stand_in.save().await.unwrap_err();
 
     assert!(error.to_string().ends_with("500 Internal Server Error"), "{error}");
 }

@@ -112,8 +112,13 @@ pub(super) struct Contents {
 #[expect(clippy::disallowed_types, reason = "the trait needs `Sync`, but a run has one thread")]
 pub(super) struct Destination {
     contents: Arc<std::sync::Mutex<Contents>>,
-    /// Each open relay has a clone.
-    relays: Arc<Arc<()>>,
+    relays: Arc<OpenRelays>,
+}
+
+/// Each open relay has a clone of the token.
+#[derive(Default)]
+struct OpenRelays {
+    token: Arc<()>,
 }
 
 /// The way of one cluster to the destination.
@@ -137,7 +142,7 @@ impl Destination {
     }
 
     pub(super) fn open_relays(&self) -> usize {
-        Arc::strong_count(&*self.relays) - 1
+        Arc::strong_count(&self.relays.token) - 1
     }
 
     /// Takes the time of one step, at the top of the destination or in a repository.
@@ -294,7 +299,7 @@ impl BackupStorage for Connection {
     fn serve(&self, repository: &Repository, requests: BoxStream<'static, Bytes>) -> ByteStream {
         let connection = self.clone();
         let repository = repository.clone();
-        let relay = Arc::clone(&*self.destination.relays);
+        let relay = Arc::clone(&self.destination.relays.token);
 
         let respond = move |data: Bytes| {
             let _counted_while_open = &relay;

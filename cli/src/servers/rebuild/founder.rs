@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use backup::recovery_file;
-use protocol::{defaults::DATA_PATH_PORT, swarm::BackupKeys};
+use protocol::{defaults::DATA_PATH_PORT, finding::FindingCode, swarm::BackupKeys};
 use serde::{Deserialize, Serialize};
 use swarm_client::Error;
 
@@ -188,8 +188,10 @@ impl Founding<'_> {
             server.output_with_input(&arguments, &recovery_file::encode(self.keys)).await?;
         server.checked(&output)?;
 
-        let warnings = String::from_utf8_lossy(&output.stderr);
-        warnings.lines().filter(|line| line.starts_with("Warning: ")).for_each(text::report_line);
+        let messages = String::from_utf8_lossy(&output.stderr);
+        let warnings = messages.lines().filter_map(|line| line.strip_prefix("Warning:"));
+        let findings = warnings.map(|warning| FindingCode::NodeChange.general(warning.trim()));
+        text::findings::print_all(&Vec::from_iter(findings));
         Ok(())
     }
 }

@@ -13,7 +13,7 @@ use std::{
 };
 
 use actors_agent::agent::traits::{StorageError, TransferOutput, TransferResponse};
-use node_restic::{Relay, VanishedFiles};
+use node_restic::Relay;
 use protocol::{
     backups::BRIEF_PAUSE_MAX,
     swarm::{
@@ -102,6 +102,7 @@ impl NodeVolumes {
         output.send(TransferResponse::Pause(report)).await?;
 
         let mut report = select! {
+            biased;
             report = Box::pin(upload(order, &sources, &relay, &mut parts, output)) => report?,
             error = sources.await_full_disk() => return Err(error),
         };
@@ -223,7 +224,7 @@ async fn upload(
     }
 
     let parent_id = Some(&*order.parent_id).filter(|id| !id.is_empty());
-    let saving = Box::pin(relay.save(&paths, parent_id, VanishedFiles::Defect));
+    let saving = Box::pin(relay.save(&paths, parent_id));
     let snapshot = relayed(relay, parts, output, saving).await?;
 
     // Measuring is quick now, because restic has just walked the folders.

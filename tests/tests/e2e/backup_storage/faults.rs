@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use node::restic::{Cause, Error, Relay, Repository, VanishedFiles};
+use node::restic::{Cause, Error, Relay, Repository};
 use tokio::time::sleep;
 
 use super::{Machine, REPOSITORY, content, processes_in, read};
@@ -61,7 +61,7 @@ async fn check_stall(machine: &Machine) {
     programs.stall_timeout = limit;
     let relay = Relay::open(&programs, "password").expect("a socket");
 
-    let saved = relay.save(&[machine.path("destination")], None, VanishedFiles::Defect).await;
+    let saved = relay.save(&[machine.path("destination")], None).await;
 
     assert_eq!(saved, Err(Error::Stalled(limit)));
     drop(relay);
@@ -116,18 +116,17 @@ async fn interrupted_call_leaves_no_program_lock_or_snapshot() {
 async fn check_defects(machine: &Machine) {
     machine.open().await;
     machine.shell("mkdir -p volume/kept; echo row >volume/kept/row");
-    let save = async |folders: &[&str], vanished_files| {
+    let save = async |folders: &[&str]| {
         let folders = Vec::from_iter(folders.iter().map(|folder| machine.path(folder)));
-        let saving =
-            machine.relayed(async |relay| relay.save(&folders, None, vanished_files).await);
+        let saving = machine.relayed(async |relay| relay.save(&folders, None).await);
         Box::pin(saving).await.expect("a snapshot")
     };
 
-    assert!(save(&["volume", "absent"], VanishedFiles::Expected).await.defect.is_some());
-    assert!(save(&["volume", "/proc/self/mem"], VanishedFiles::Expected).await.defect.is_some());
+    assert!(save(&["volume", "absent"]).await.defect.is_some());
+    assert!(save(&["volume", "/proc/self/mem"]).await.defect.is_some());
 
     // A restore that lacks a file of data fails.
-    let snapshot = save(&["volume"], VanishedFiles::Defect).await;
+    let snapshot = save(&["volume"]).await;
     let path = machine.path("volume").display().to_string();
     machine.shell(&format!("for pack in destination/{REPOSITORY}/data/*/*; do head -c $(stat -c %s $pack) /dev/zero >$pack.new; mv $pack.new $pack; done"));
     let target = machine.path("restored");

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fs, slice};
 
 use hyper_util::rt::TokioIo;
-use node::restic::{Cause, Repository, STATE_FILE, VanishedFiles};
+use node::restic::{Cause, Repository, STATE_FILE};
 use protocol::swarm::{BackupKeys, BackupMarker};
 use tempfile::TempDir;
 use tonic::{body::Body, codegen::http::Request, transport::Endpoint};
@@ -59,8 +59,7 @@ async fn check_volume(machine: &Machine) -> String {
     let folders = [machine.path(VOLUME), machine.path("volumes/a x")];
     let path = folders[0].display().to_string();
 
-    let saved =
-        machine.relayed(async |relay| relay.save(&folders, None, VanishedFiles::Defect).await);
+    let saved = machine.relayed(async |relay| relay.save(&folders, None).await);
     let snapshot = saved.await.expect("a snapshot");
     assert_eq!(snapshot.defect, None);
 

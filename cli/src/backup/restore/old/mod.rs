@@ -16,14 +16,13 @@ use protocol::{
         RestoreSource, RestoreStep, RestoredServices, SavedGroup, SavedVolume, VolumeCatalog,
         restore_request::Scope,
     },
-    wire::{ListServicesRequest, Node, ServiceSpec},
+    wire::{ListServicesRequest, Node, ServiceSpec, node_status::State},
 };
 use rollout::NAMESPACE_LABEL;
 use swarm_client::{Client, Error, error::reason};
 
 use crate::{
     backup::{calls, fetch, times},
-    servers::formation,
     text,
     volume::restore::{self, Archives, VolumeSelection},
 };
@@ -70,7 +69,7 @@ impl OldRestore {
             Scope::Services(wanted) => {
                 let mut choice = of_services(&catalog, wanted, &specs);
                 let present = restore::present_catalog(client).await?;
-                let nodes = formation::read_nodes(client).await?;
+                let nodes = client.until_answered(async |client| client.all_nodes().await).await?;
 
                 choice.refuse_data_of_absent_nodes(&catalog, &present, &nodes);
                 choice
@@ -313,7 +312,7 @@ impl Choice<'_> {
         nodes: &[Node],
     ) {
         let is_absent = |home: &&SavedGroup| {
-            nodes.iter().any(|node| node.id == home.node_id && !formation::is_ready(node))
+            nodes.iter().any(|node| node.id == home.node_id && !is_ready(node))
         };
 
         for home in present.groups.iter().filter(is_absent) {
@@ -359,4 +358,8 @@ impl Choice<'_> {
             now: times::now(),
         }
     }
+}
+
+fn is_ready(node: &Node) -> bool {
+    node.status.as_ref().is_some_and(|status| status.state() == State::Ready)
 }

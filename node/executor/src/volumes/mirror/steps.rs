@@ -322,6 +322,7 @@ async fn while_counting<T>(progress: &Progress, wait: impl Future<Output = T>) -
     };
 
     select! {
+        biased;
         outcome = Box::pin(wait) => outcome,
         never = count => never,
     }

@@ -39,9 +39,9 @@ const SERVICES: [&str; 3] = [
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    KillDaemon,
-    KillLeader,
-    KillRestic,
+    Daemon,
+    Leader,
+    Restic,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -76,7 +76,7 @@ fn postgres_starts_from_every_snapshot_that_was_taken_under_faults() {
     let random = &mut StdRng::seed_from_u64(seed);
     let mut drill = Drill::start(&["a", VICTIM, "c"], &["d"], &DATABASES[..1]);
 
-    let mut faults = [Fault::KillDaemon, Fault::KillLeader, Fault::KillRestic].repeat(2);
+    let mut faults = [Fault::Daemon, Fault::Leader, Fault::Restic].repeat(2);
     faults.shuffle(random);
     for fault in faults {
         drill.back_up_during(fault, Duration::from_millis(random.random_range(0..3000)));
@@ -166,9 +166,9 @@ impl Drill {
         let kill_restic =
             "for _ in $(seq 100); do pid=$(pidof restic) && exec kill -9 $pid; sleep 0.1; done";
         let (server, script) = match fault {
-            Fault::KillDaemon => (VICTIM.to_owned(), kill_daemon),
-            Fault::KillLeader => (self.site.leader(), kill_daemon),
-            Fault::KillRestic => (VICTIM.to_owned(), kill_restic),
+            Fault::Daemon => (VICTIM.to_owned(), kill_daemon),
+            Fault::Leader => (self.site.leader(), kill_daemon),
+            Fault::Restic => (VICTIM.to_owned(), kill_restic),
         };
 
         thread::scope(|scope| {
