@@ -256,6 +256,7 @@ fn only_methods_that_read_are_marked_as_read_only() {
         "DescribeManager",
         "Export",
         "ExportLocal",
+        "FetchBackupFile",
         "FetchBlob",
         "FollowMove",
         "History",

@@ -12,8 +12,8 @@ use protocol::{
     operator::{Operator, OperatorRole},
     rpc::{self, Rpc},
     swarm::{
-        ChangeRequest, ExecInput, RemoveLocalVolumeRequest, SetNotificationsRequest,
-        change_request::Change, exec_input::Input,
+        ChangeRequest, ExecInput, RemoveLocalVolumeRequest, RestoreRequest,
+        SetNotificationsRequest, change_request::Change, exec_input::Input, restore_request::Scope,
     },
     wire::{
         Annotations, ClusterSpec, CreateResourceRequest, RemoveNetworkRequest, Resource,
@@ -50,6 +50,9 @@ enum TargetField {
     Exec,
     /// The request has URLs, which are secrets.
     Notifications,
+    /// The request changes the settings of backups, and may have their keys.
+    BackupSettings,
+    Restore,
 }
 
 /// Returns `None` for reads, and for the calls with which nodes do their work.
@@ -69,7 +72,10 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         "Control/UpdateCluster" => Cluster,
         "Control/UpdateConfig" | "Control/RemoveConfig" => Id(Kind::Config),
         "Control/RemoveExtension" => Id(Kind::Extension),
-        "Control/UpdateNode" | "Control/RemoveNode" => Id(Kind::Node),
+        "Control/UpdateNode"
+        | "Control/RemoveNode"
+        | "ClusterBackups/ReportBackupImport"
+        | "VolumeBackups/HandOver" => Id(Kind::Node),
         "Control/UpdateResource" | "Control/RemoveResource" => Id(Kind::Resource),
         "Control/UpdateSecret" | "Control/RemoveSecret" => Id(Kind::Secret),
         "Control/UpdateService"
@@ -95,7 +101,12 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         "Exec/Run" => Exec,
         "Problems/SetNotifications" => Notifications,
         "Changes/Submit" => TargetField::Change,
-        "Stacks/Forget"
+        "ClusterBackups/InitBackups"
+        | "ClusterBackups/SetBackupPolicy"
+        | "ClusterBackups/TakeOverBackups" => TargetField::BackupSettings,
+        "ClusterBackups/StartRestore" => TargetField::Restore,
+        "ClusterBackups/RunBackups"
+        | "Stacks/Forget"
         | "HttpRoutes/RenewHost"
         | "FolderMerges/PreviewMerge"
         | "SentFolders/CompareFolder"
@@ -239,6 +250,14 @@ fn target(field: TargetField, message: &[u8], view: &View) -> Option<AuditTarget
         TargetField::Notifications => {
             named(changed_urls(&SetNotificationsRequest::decode(message).ok()?))
         }
+        TargetField::BackupSettings => named("backups".to_owned()),
+        TargetField::Restore => match RestoreRequest::decode(message).ok()?.scope? {
+            Scope::Services(restored) => {
+                AuditTarget { detail: restored.services.join(","), ..named(restored.project) }
+            }
+            Scope::LostNodeId(id) => stored(Kind::Node, id),
+            Scope::AllLostData(_) => named("all lost data".to_owned()),
+        },
         TargetField::Exec => {
             let Input::Start(start) = ExecInput::decode(message).ok()?.input? else { return None };
             let program = start.program().to_owned();

@@ -1,7 +1,10 @@
 //! The snapshots that the script of release 0.6 has stored at the destination.
 
 use super::scene::Scene;
-use crate::{daemon::Daemon, volume_data::assert_has};
+use crate::{
+    daemon::{Daemon, eventually},
+    volume_data::assert_has,
+};
 
 /// What that script did, apart from its checks. The snapshot is a day old.
 const OLD_BACKUP: &str = r#"echo secret >pass
@@ -24,7 +27,11 @@ fn old_snapshot_restores_only_the_project() {
 
     set_rows("new");
     scene.run(r#"swarmctl backup init "$PWD/destination" --passphrase-file pass"#);
-    assert_has(&scene.run("swarmctl -p shop backup ls"), "Snapshot of 0.6");
+    // A listing does not wait long for the destination.
+    eventually("the old snapshot", || {
+        let listing = scene.run("swarmctl -p shop backup ls");
+        if listing.contains("Snapshot of 0.6") { Ok(()) } else { Err(listing) }
+    });
 
     let report = scene
         .run("mkdir temporary && TMPDIR=$PWD/temporary swarmctl -p shop restore --at 2h --yes");

@@ -6,8 +6,9 @@ use actors_placement::bindings::{MAIN, pinned::services_pinned_to};
 use actors_state::store::{Transaction, View};
 use protocol::{
     objects::{Node, Service, Task},
+    release::Release,
     swarm::HandoverRequest,
-    wire::{Mount, mount::Type},
+    wire::{Mount, NodeDescription, mount::Type},
 };
 
 use super::{
@@ -83,6 +84,8 @@ fn only_a_member_with_data_makes_lost_data_replicated() {
 #[test]
 fn written_paths_are_lost_also_outside_the_project() {
     let mut tx = project_on("down");
+    let description = Arc::new(NodeDescription::of_swarmd(Release::own()));
+    edit_node(&mut tx, "down", |node| node.description = Some(description));
     update_db(&mut tx, |spec| {
         for (source, readonly) in [("/srv/uploads", false), ("/srv/fonts", true)] {
             let mount = Mount {

@@ -141,7 +141,7 @@ pub(super) fn describe_newest(snapshots: &[OldSnapshot]) -> Option<String> {
 
     Some(format!(
         "the snapshot of release 0.6 from {} may have the missing data: run `swarmctl backup fetch \
-         {OLD_BACKUP_FILE}` and `swarmctl volume restore --passphrase-file PATH {OLD_BACKUP_FILE} \
+         cluster.backup` and `swarmctl volume restore --passphrase-file PATH cluster.backup \
          VOLUME` with the passphrase of the backups, and repeat this command",
         times::exact(snapshot.taken_at)
     ))
