@@ -56,6 +56,7 @@ enum TargetField {
 }
 
 /// Returns `None` for reads, and for the calls with which nodes do their work.
+#[expect(clippy::too_many_lines, reason = "one table of all calls")]
 fn target_field(rpc: &Rpc) -> Option<TargetField> {
     use TargetField::{
         Annotations, Cluster, Exec, Id, LocalVolume, Name, Network, Notifications, Nowhere,
