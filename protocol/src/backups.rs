@@ -204,6 +204,13 @@ impl RestoreJob {
 }
 
 impl RestoreStep {
+    /// Returns what users call its data, such as `shop_data, ./uploads`.
+    pub fn label(&self) -> String {
+        let mut labels = Vec::from_iter(self.sources.iter().map(|source| source.label.as_str()));
+        labels.dedup();
+        labels.join(", ")
+    }
+
     /// Returns the time of its oldest data.
     pub fn taken_at(&self) -> i64 {
         self.sources.iter().map(|source| source.taken_at).min().unwrap_or(0)

@@ -46,7 +46,7 @@ pub fn mark_restored(objects: &mut StoreSnapshot) {
     });
 }
 
-/// Makes restored objects those of a rehearsal, which tells nobody of its problems, and never writes a backup.
+/// Makes restored objects those of a rehearsal, which sends no notifications, and never writes a backup.
 pub fn mark_rehearsal(objects: &mut StoreSnapshot) {
     objects.resources.retain(|resource| resource.kind != NotificationSettings::KIND);
     edit_states(&mut objects.resources, |settings: &mut BackupSettings| {

@@ -30,28 +30,28 @@ pub(crate) struct PolicyFlags {
     /// What happens to the tasks that write to data while it is copied [initially: pause]
     #[arg(long, value_enum)]
     writers: Option<WritersFlag>,
-    /// Keep so many of the last snapshots [initially: 12]
+    /// Keep the last COUNT snapshots [initially: 12]
     #[arg(long, value_name = "COUNT")]
     keep_last: Option<u32>,
-    /// Keep the last snapshot of so many days [initially: 7]
+    /// Keep the last snapshot of each of COUNT days [initially: 7]
     #[arg(long, value_name = "COUNT")]
     keep_daily: Option<u32>,
-    /// Keep the last snapshot of so many weeks [initially: 4]
+    /// Keep the last snapshot of each of COUNT weeks [initially: 4]
     #[arg(long, value_name = "COUNT")]
     keep_weekly: Option<u32>,
-    /// Keep the last snapshot of so many months [initially: 0]
+    /// Keep the last snapshot of each of COUNT months [initially: 0]
     #[arg(long, value_name = "COUNT")]
     keep_monthly: Option<u32>,
-    /// Keep the last snapshot of so many years [initially: 0]
+    /// Keep the last snapshot of each of COUNT years [initially: 0]
     #[arg(long, value_name = "COUNT")]
     keep_yearly: Option<u32>,
     /// Never delete a snapshot; any other flag that begins with --keep ends this
     #[arg(long, conflicts_with_all = RETENTION_FLAGS)]
     keep_all: bool,
-    /// Leave out a volume, or a folder by its absolute path, because you save it in another way
+    /// Leave out a volume, a dump, or a folder by its absolute path, because you save it in another way
     #[arg(long, value_name = "VOLUME|PATH", value_parser = volume_or_path)]
     saved_elsewhere_add: Vec<String>,
-    /// Include such a volume or folder again
+    /// Include such a volume, dump or folder again
     #[arg(long, value_name = "VOLUME|PATH")]
     saved_elsewhere_rm: Vec<String>,
     /// Time after which a dump counts as failed [initially: 1h]

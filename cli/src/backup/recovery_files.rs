@@ -119,7 +119,7 @@ fn filled(file: NewFile, path: &Path, keys: &BackupKeys) -> Result<NewFile, Erro
 pub(super) fn advice(path: &Path) -> String {
     format!(
         "Keep {} outside the cluster, for example in a password manager. Without it, the backups \
-         cannot be read once the cluster is lost; with it, anybody can read them.",
+         cannot be read once the cluster is lost; it is all that is needed to read them.",
         path.display()
     )
 }

@@ -68,8 +68,7 @@ impl AwaitedRuns {
         if let Some(obstacle) = listing::standing_obstacle(list.standing()) {
             return Err(Error::Failed(obstacle.to_owned()));
         }
-        self.pending
-            .retain(|repository, _| list.sets.iter().any(|set| set.repository() == *repository));
+        self.note_forgotten_requests(list);
 
         // The state is saved last.
         let mut sets = Vec::from_iter(&list.sets);
@@ -91,6 +90,23 @@ impl AwaitedRuns {
             }
         }
         Ok(())
+    }
+
+    /// A set loses its requests together with its data, or with a change of the destination.
+    fn note_forgotten_requests(&mut self, list: &BackupList) {
+        let is_known = |repository: &String, number: u64| {
+            list.sets
+                .iter()
+                .any(|set| set.repository() == *repository && set.requested_run >= number)
+        };
+
+        let forgotten = self.pending.extract_if(.., |name, number| !is_known(name, *number));
+        self.failures.extend(forgotten.map(|(repository, _)| {
+            format!(
+                "{repository} was not saved, because its data was removed or the destination has \
+                 changed meanwhile: repeat the command"
+            )
+        }));
     }
 
     fn report_end(&mut self, set: &BackupSet) -> Result<(), Error> {
@@ -115,5 +131,29 @@ impl AwaitedRuns {
 
         self.failures.extend(listing::failures(set));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn run_that_the_cluster_has_forgotten_fails() {
+        let begun_again =
+            BackupSet { kind: Kind::Project.into(), name: "shop".into(), ..Default::default() };
+
+        for sets in [Vec::new(), vec![begun_again]] {
+            let mut runs = AwaitedRuns {
+                pending: [("project-shop".to_owned(), 3)].into(),
+                activities: BTreeMap::new(),
+                failures: Vec::new(),
+            };
+
+            runs.note(&BackupList { sets, ..Default::default() }).unwrap();
+
+            assert!(runs.pending.is_empty());
+            assert_eq!(runs.failures.len(), 1);
+        }
     }
 }

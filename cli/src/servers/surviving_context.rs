@@ -55,10 +55,12 @@ impl SurvivingContext {
     ) -> Result<(), Error> {
         let Some(mut context) = self.saved.take() else { return Ok(()) };
 
+        // The context may call a server by another name than the cluster does, so only an answer shows which node it is.
+        // The survey has not asked a new successor.
         let unheard = nodes.iter().filter(|node| self.destination_of(&node.id).is_none()).count();
         let is_successor_new = successor.is_some_and(|server| !self.is_member(server, nodes));
-        // The context may call a server by another name than the cluster does.
-        let has_heard_all = unheard <= usize::from(is_successor_new);
+        let unasked = usize::from(is_successor_new);
+        let has_heard_all = unheard <= unasked;
 
         let mut kept = Vec::new();
         for server in context.servers {

@@ -27,7 +27,10 @@ pub(crate) fn first_gap(list: &BackupList, dumps: &[ImportedDump]) -> Option<Str
     let has_snapshot = |dump: &ImportedDump| {
         items().any(|item| item.kind() == backup_item::Kind::Dump && item.label == dump.name)
     };
-    if let Some(dump) = dumps.iter().find(|dump| !has_snapshot(dump)) {
+    let is_wanted = |dump: &&ImportedDump| {
+        list.policy.as_ref().is_none_or(|policy| !policy.saved_elsewhere.contains(&dump.name))
+    };
+    if let Some(dump) = dumps.iter().filter(is_wanted).find(|dump| !has_snapshot(dump)) {
         return Some(format!("the dump {} of service {}", dump.name, dump.service));
     }
 
@@ -119,6 +122,16 @@ mod tests {
 
         assert_eq!(absent.unwrap(), "the dump db.sql of service shop_db");
         assert!(omitted.is_some());
+    }
+
+    #[test]
+    fn dump_that_the_user_leaves_out_is_no_gap() {
+        let gap = gap_after(|list| {
+            list.sets[SHOP].items.truncate(1);
+            list.policy.get_or_insert_default().saved_elsewhere.push("db.sql".into());
+        });
+
+        assert_eq!(gap, None);
     }
 
     #[test]

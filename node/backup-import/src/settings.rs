@@ -61,12 +61,12 @@ impl Settings {
     /// Fails if the settings make the script do something that the cluster would not.
     pub(crate) fn check_is_ordinary(&self) -> Result<(), Obstacle> {
         if let Some(program) = self.value("functions") {
-            return Err(Obstacle::needs_init(format!(
+            return Err(Obstacle::needs_own_setup(format!(
                 "its settings replace {program} with a function"
             )));
         }
         if self.value("SWARM_CONTEXT").is_some() {
-            return Err(Obstacle::needs_init(
+            return Err(Obstacle::needs_own_setup(
                 "it saves the cluster of a context, which may be another one",
             ));
         }

@@ -48,7 +48,7 @@ pub(crate) async fn disable_timer() -> Result<(), Obstacle> {
 /// Fails if the service does more than to run the script.
 pub(crate) async fn check_service() -> Result<(), Obstacle> {
     match own_key(&systemctl(&["cat", SERVICE]).await?.text) {
-        Some(key) => Err(Obstacle::needs_init(format!("{SERVICE} has its own {key}"))),
+        Some(key) => Err(Obstacle::needs_own_setup(format!("{SERVICE} has its own {key}"))),
         None => Ok(()),
     }
 }

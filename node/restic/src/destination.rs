@@ -104,14 +104,16 @@ impl Destination {
         launch.command.args(["cat", "--max-depth=1", "--max-size=64K"]);
         launch.command.arg(format!("--include=/{name}")).arg(remote::name(folder));
 
-        let finished = match in_time(launch.run()).await {
-            Err(Error::Known(Cause::NoBucket)) => return Ok(None),
-            finished => finished?,
-        };
-        if finished.status.code() == Some(EXIT_NO_FOLDER) {
-            return Ok(None);
-        }
-        Ok(Some(finished.successful()?).filter(|content| !content.is_empty()))
+        Ok(Some(read_folder(launch).await?).filter(|content| !content.is_empty()))
+    }
+
+    /// Lists the files in a folder, which need not exist. It fails as quickly as [`Self::read_marker`].
+    pub(crate) async fn file_names(&self, folder: &Location) -> Result<Vec<String>, Error> {
+        let mut launch = self.rclone()?;
+        launch.command.args(["lsf", "--files-only"]).arg(remote::name(folder));
+
+        let listing = read_folder(launch).await?;
+        Ok(String::from_utf8_lossy(&listing).lines().map(str::to_owned).collect())
     }
 
     pub(crate) fn rclone(&self) -> Result<Launch, Error> {
@@ -130,6 +132,16 @@ impl Destination {
 enum BucketCreation {
     Skip,
     Try,
+}
+
+/// Runs a command of rclone on a folder, and returns its output. That is empty if the folder or its bucket does not exist.
+async fn read_folder(launch: Launch) -> Result<Vec<u8>, Error> {
+    match in_time(launch.run()).await {
+        Ok(finished) if finished.status.code() == Some(EXIT_NO_FOLDER) => Ok(Vec::new()),
+        Ok(finished) => finished.successful(),
+        Err(Error::Known(Cause::NoBucket)) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
 }
 
 async fn in_time<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {

@@ -187,20 +187,20 @@ impl Repository {
 
     /// Fails unless the repository has each of these snapshots. It takes no lock.
     pub async fn check_snapshots(&self, ids: &[String]) -> Result<(), Error> {
-        if !self.exists().await? {
-            return Err(Cause::NoRepository.into());
+        let present = self.snapshot_ids().await?;
+        if ids.iter().all(|id| present.contains(id)) {
+            return Ok(());
         }
 
-        let present = self.snapshot_ids().await?;
-        let has_all = ids.iter().all(|id| present.contains(id));
-        if has_all { Ok(()) } else { Err(Cause::NoSnapshot.into()) }
+        let cause = if self.exists().await? { Cause::NoSnapshot } else { Cause::NoRepository };
+        Err(cause.into())
     }
 
+    /// The IDs are the names of files. restic would first spend half a second on the key.
     async fn snapshot_ids(&self) -> Result<BTreeSet<String>, Error> {
-        let output = self.reader(&["list", "snapshots"])?.run().await?.flawless()?;
+        let names = self.destination.file_names(&self.location.join("snapshots")).await?;
 
-        let text = String::from_utf8_lossy(&output);
-        Ok(text.lines().filter(|line| is_id(line)).map(str::to_owned).collect())
+        Ok(names.into_iter().filter(|name| is_id(name)).collect())
     }
 
     /// Returns the snapshots, the newest first. It fails if one of them cannot be read, because that may be the newest.

@@ -4,6 +4,7 @@
 //! how many blobs belong to the snapshot, and a reader counts them.
 
 use std::{
+    cmp::Reverse,
     collections::BTreeMap,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
@@ -22,6 +23,9 @@ pub const STATE_FILE: &str = "/state.backup";
 const BLOB_FOLDER: &str = "/images";
 const BLOB_LIST_FILE: &str = "blobs";
 const BLOB_COUNT_TAG: &str = "blobs=";
+
+/// Each state gets the next number, so that a wrong clock cannot make an older one look like the newest.
+const NUMBER_TAG: &str = "number=";
 
 /// Begins a tag `manager=NODE=ADDRESS`. Only raft knows these addresses, so the objects lack them.
 const MANAGER_TAG: &str = "manager=";
@@ -74,15 +78,13 @@ impl Repository {
         std::fs::write(&list, String::from_iter(lines))
             .map_err(|error| Error::of_file(&list, &error))?;
 
-        // With a parent, unchanged blobs are not read again.
-        let mut parent_id = None;
-        if !blob_names.is_empty() {
-            let newest = self.snapshots().await.unwrap_or_default().into_iter().next();
-            parent_id = newest.map(|snapshot| snapshot.id);
-        }
+        let previous = self.states().await?.into_iter().next();
+        let number = previous.as_ref().map_or(0, number_of) + 1;
 
+        // With a parent, unchanged blobs are not read again.
         let mut launch = self.restic_in(&folder.0)?;
-        add_backup(&mut launch, parent_id.as_deref())?;
+        add_backup(&mut launch, previous.as_ref().map(|snapshot| snapshot.id.as_str()))?;
+        launch.command.arg(format!("--tag={NUMBER_TAG}{number}"));
         launch.command.arg(format!("--tag={BLOB_COUNT_TAG}{}", blob_names.len()));
         for (node_id, address) in manager_addresses {
             launch.command.arg(format!("--tag={MANAGER_TAG}{node_id}={address}"));
@@ -103,7 +105,7 @@ impl Repository {
             return Ok(None);
         }
 
-        for snapshot in self.snapshots().await? {
+        for snapshot in self.states().await? {
             if let Some(state) = self.complete_state(&snapshot).await? {
                 return Ok(Some(state));
             }
@@ -111,9 +113,16 @@ impl Repository {
         Ok(None)
     }
 
+    /// Returns the snapshots, the newest first, whether they are complete or not.
+    async fn states(&self) -> Result<Vec<ListedSnapshot>, Error> {
+        let mut snapshots = self.snapshots().await?;
+
+        snapshots.sort_by_key(|snapshot| Reverse(number_of(snapshot)));
+        Ok(snapshots)
+    }
+
     async fn complete_state(&self, snapshot: &ListedSnapshot) -> Result<Option<SavedState>, Error> {
-        let mut tags = snapshot.tags.iter().filter_map(|tag| tag.strip_prefix(BLOB_COUNT_TAG));
-        let Some(Ok(blob_count)) = tags.next().map(str::parse::<usize>) else { return Ok(None) };
+        let Some(blob_count) = tagged_count(snapshot, BLOB_COUNT_TAG) else { return Ok(None) };
 
         let mut files = self.entries(&snapshot.id, &[]).await?;
         files.retain(|entry| entry.kind == "file");
@@ -135,6 +144,16 @@ impl Repository {
         let programs = &self.destination.programs;
         restore_folder(programs, self.reader(&[])?, &state.snapshot_id, BLOB_FOLDER, target).await
     }
+}
+
+fn number_of(snapshot: &ListedSnapshot) -> usize {
+    tagged_count(snapshot, NUMBER_TAG).unwrap_or(0)
+}
+
+/// Returns the number in the tag that begins with a prefix.
+fn tagged_count(snapshot: &ListedSnapshot, prefix: &str) -> Option<usize> {
+    let digits = snapshot.tags.iter().find_map(|tag| tag.strip_prefix(prefix))?;
+    digits.parse().ok()
 }
 
 fn relative(path: &str) -> &str {

@@ -279,7 +279,7 @@ impl BackupStory {
         let plan = plan.expect("restores: a restore can be planned");
         assert!(plan.refusals.is_empty(), "restores: {:?}", plan.refusals);
 
-        let confirmed = RestoreRequest { confirmed_at: plan.at, ..request };
+        let confirmed = RestoreRequest { confirmed: Some(plan), ..request };
         let started = self.call(async |leader| leader.start_restore(&confirmed).await).await;
         started.expect("restores: a restore can begin");
         self.await_restores().await;

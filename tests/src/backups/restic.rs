@@ -34,7 +34,7 @@ pub(super) enum CaptureFault {
     PauseIsDisturbed,
     /// restic stores a snapshot, and then exits with 3.
     LacksFiles,
-    /// The node also stores a snapshot that nobody has ordered.
+    /// The node also stores a snapshot that the leader has not ordered.
     AddsSnapshot,
     /// The node stores nothing, and reports an ID that it has made up.
     InventsId,

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use actors::exec::STALL_TIMEOUT;
-use protocol::swarm::{BackupSet, RestoreJob, restore_step::Outcome};
+use protocol::swarm::{
+    BackupKeys, BackupSet, InitBackupsRequest, RestoreJob, restore_step::Outcome,
+};
 
 use super::{
     BackupStory, INTERVAL_SECONDS, RUN_TIME_MAX, Sighting,
@@ -11,6 +13,7 @@ use super::{
     calm::Trouble,
     checks::home,
     faults::{OVERDUE_TIME, to_request},
+    keys,
     restic::CaptureFault,
 };
 use crate::run::simulate;
@@ -98,6 +101,24 @@ fn restore_waits_for_a_node_that_has_not_found_the_new_leader() {
 }
 
 #[test]
+fn hung_restore_does_not_delay_one_on_another_node() {
+    with_story(async |story| {
+        story.disturb_capture(MountedGroup::of("shop_data"), CaptureFault::Hangs);
+        let hung_node = Some(begin_restore_of_shop(story).await);
+        let is_elsewhere = |volume: &&str| home(&story.site().view, volume) != hung_node;
+        let volume = ["blog_data", "lone_data"].into_iter().find(is_elsewhere).unwrap();
+
+        let request = to_request(MountedGroup::of(volume).owner());
+        let job = story.call(async |leader| leader.start_restore(&request).await).await.unwrap();
+        story.watch(STALL_TIMEOUT / 4).await;
+
+        let job = story.site().view.state::<RestoreJob>(&job.id).unwrap();
+        assert_eq!(job.steps[0].outcome(), Outcome::Restored);
+        assert!(outcomes(story).contains(&Outcome::Pending));
+    });
+}
+
+#[test]
 fn task_waits_after_its_restore_has_failed_between_two_volumes() {
     with_story(async |story| {
         let node = begin_restore_of_shop(story).await;
@@ -164,5 +185,23 @@ fn nothing_is_deleted_if_the_marker_vanishes_during_the_upload() {
 
         let set = story.site().view.state::<BackupSet>(group.repository).unwrap_or_default();
         assert!(set.cleaning_failure.contains("lacks the marker"), "{set:?}");
+    });
+}
+
+#[test]
+fn cluster_moves_only_to_a_copy_of_the_destination_that_has_all_its_snapshots() {
+    with_story(async |story| {
+        let group = MountedGroup::of("blog_data");
+        let move_to = async |story: &mut BackupStory, destination: &str| {
+            let keys = Some(BackupKeys { destination: destination.into(), ..keys() });
+            let request = InitBackupsRequest { keys, ..Default::default() };
+            story.call(async |leader| leader.init(request).await).await
+        };
+        assert_eq!(move_to(story, "/copy").await, Ok(()));
+
+        story.destination.contents().remove_repository(group.repository);
+        story.calm.begin(Trouble::Set(group.repository));
+
+        assert!(move_to(story, "/partial").await.unwrap_err().contains("is not complete"));
     });
 }

@@ -9,7 +9,7 @@ use protocol::{
     swarm::{
         BackupImport, BackupKeys, BackupList, BackupSet, BackupSnapshot, FetchBackupFileRequest,
         ListBackupsRequest, OldSnapshot, PlannedRestore, ReportBackupImportRequest, RequestedRuns,
-        RestoreJob, RestoreRequest, RunBackupsRequest,
+        RestoreJob, RestoreRequest, RunBackupsRequest, restore_request::Scope,
     },
 };
 
@@ -21,7 +21,7 @@ use super::{
     traits::{ByteStream, Repository},
 };
 
-/// How many repositories a plan checks at once.
+/// How many repositories are checked at once.
 const CHECKS_AT_ONCE: usize = 4;
 
 /// The most bytes of the reason why an import has failed.
@@ -149,36 +149,57 @@ impl BackupContext {
         let view = self.store.view();
         let plan = restore_plan::plan(&view, &logic::required_settings(&view)?, request)?;
 
-        let mut ids = BTreeMap::<&str, BTreeSet<String>>::new();
+        let mut ids = BTreeMap::<String, BTreeSet<String>>::new();
         for source in plan.steps.iter().flat_map(|step| &step.sources) {
-            ids.entry(&source.repository).or_default().insert(source.snapshot_id.clone());
+            ids.entry(source.repository.clone()).or_default().insert(source.snapshot_id.clone());
         }
 
-        let keys = self.keys()?;
+        self.check_snapshots(&self.keys()?, ids).await?;
+        Ok(PlannedRestore { now: self.now(), ..plan })
+    }
+
+    /// Fails unless a destination has some snapshots, whose IDs are listed by their repositories.
+    pub(super) async fn check_snapshots(
+        &self,
+        keys: &BackupKeys,
+        ids: BTreeMap<String, BTreeSet<String>>,
+    ) -> Result<(), Error> {
         let mut checks = Vec::new();
         for (name, ids) in ids {
             checks.push(
-                self.storage.check_snapshots(&repository_of(&keys, name), &Vec::from_iter(ids)),
+                self.storage.check_snapshots(&repository_of(keys, &name), &Vec::from_iter(ids)),
             );
         }
+
         while !checks.is_empty() {
             let batch = checks.split_off(checks.len().saturating_sub(CHECKS_AT_ONCE));
             try_join_all(batch).await.map_err(refused)?;
         }
-        Ok(PlannedRestore { now: self.now(), ..plan })
+        Ok(())
     }
 
     /// Stores a restore, which the actor then carries out.
     pub async fn start_restore(&self, request: &RestoreRequest) -> Result<RestoreJob, Error> {
         let view = self.store.view();
-        let plan = restore_plan::plan(&view, &logic::required_settings(&view)?, request)?;
 
+        // A client repeats a call whose answer was lost. The job may have moved some of the data since.
+        let confirmed_steps = request.confirmed.as_ref().map_or(&[][..], |plan| &plan.steps);
+        if let Some(begun) = jobs::find_open(&view, confirmed_steps) {
+            return Ok(begun);
+        }
+
+        let plan = restore_plan::plan(&view, &logic::required_settings(&view)?, request)?;
+        let lost_node_id = match &request.scope {
+            Some(Scope::LostNodeId(id)) => id.clone(),
+            Some(Scope::Services(_) | Scope::AllLostData(_)) | None => String::new(),
+        };
         let job = RestoreJob {
             id: self.new_id(),
             began_at: self.now(),
             replaces: restore_plan::replaces(request),
             steps: plan.steps,
             activity: String::new(),
+            lost_node_id,
         };
         self.write(move |tx| jobs::start(tx, job)).await
     }

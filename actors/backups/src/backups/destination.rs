@@ -14,7 +14,7 @@ use protocol::{
 use super::{
     context::{BackupContext, Error, RECORDS_PER_TRANSACTION},
     logic::{
-        self, jobs,
+        self, destination_of, jobs,
         marker::{self, Adoption, WriteAccess},
         records, refused,
     },
@@ -47,7 +47,11 @@ impl BackupContext {
         settings.imported_dumps.retain(|old| imported_dumps.iter().all(|new| new.name != old.name));
         settings.imported_dumps.extend(imported_dumps);
 
+        let is_moved = destination_of(&settings) != before.as_ref().and_then(destination_of);
         let mut expected = before;
+        if adoption == Adoption::Own && is_moved {
+            return self.move_to_copy(expected, settings).await;
+        }
         if adoption != Adoption::Own {
             if !jobs::open(&view).is_empty() {
                 return Err(refused("a restore is in progress: wait for its end"));
@@ -59,6 +63,33 @@ impl BackupContext {
 
         self.write(move |tx| replace_settings(tx, expected.as_ref(), &settings)).await?;
         self.update_sets().await
+    }
+
+    /// Stores the settings for a copy of the present destination, unless that copy lacks a listed snapshot.
+    async fn move_to_copy(
+        &self,
+        before: Option<BackupSettings>,
+        settings: BackupSettings,
+    ) -> Result<(), Error> {
+        let view = self.store.view();
+        let checked_number = records::last_snapshot_number(&view);
+        let keys = settings.keys.clone().unwrap_or_default();
+        let outdated = |cause: String| {
+            refused(format!(
+                "the copy of the destination is not complete ({cause}): update it, and repeat the command"
+            ))
+        };
+
+        let checking = self.check_snapshots(&keys, records::all_snapshot_ids(&view));
+        checking.await.map_err(|error| outdated(error.to_string()))?;
+
+        self.write(move |tx| {
+            if records::last_snapshot_number(tx) != checked_number {
+                return Err(outdated("a backup has just ended".to_owned()));
+            }
+            replace_settings(tx, before.as_ref(), &settings)
+        })
+        .await
     }
 
     /// Removes the record of an earlier destination, whose snapshots stay there. Returns the settings meanwhile.

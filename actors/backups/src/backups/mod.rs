@@ -41,14 +41,16 @@ const PLAN_DELAY: Duration = Duration::from_millis(20);
 /// The pause after a run or a restore that could not record its outcome, before it is tried again.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// The actor that makes backups and carries out restores. It has at most one run for each set, and one restore at a time.
+/// The actor that makes backups and carries out restores. It has at most one run for each set, and one step of a restore for
+/// each node.
 pub struct BackupKeeper {
     context: BackupContext,
     /// This manager.
     leader: NodeId,
     /// By the names of their repositories.
     runs: BTreeMap<String, SpawnHandle>,
-    is_restoring: bool,
+    /// The node of each step in progress, by the ID of its job.
+    restores: BTreeMap<String, String>,
     is_surveying: bool,
     is_plan_scheduled: bool,
 }
@@ -64,7 +66,7 @@ impl BackupKeeper {
             context,
             leader,
             runs: BTreeMap::new(),
-            is_restoring: false,
+            restores: BTreeMap::new(),
             is_surveying: false,
             is_plan_scheduled: false,
         }
@@ -88,7 +90,7 @@ impl BackupKeeper {
         for (_, run) in self.runs.extract_if(.., |repository, _| reserved.contains(repository)) {
             ctx.cancel_future(run);
         }
-        if let Some(job) = open_jobs.into_iter().next() {
+        for job in open_jobs {
             self.start_restore(job, &settings, ctx);
         }
 
@@ -108,7 +110,7 @@ impl BackupKeeper {
         let running = BTreeSet::from_iter(self.runs.keys().cloned());
         let work = async move {
             if let Err(error) = context.update_records(running).await {
-                tracing::debug!(%error, "cannot update the records of backups");
+                tracing::warn!(%error, "cannot update the records of backups");
             }
             sleep(SURVEY_INTERVAL).await;
         };
@@ -141,14 +143,19 @@ impl BackupKeeper {
         settings: &BackupSettings,
         ctx: &mut Context<Self>,
     ) {
-        if mem::replace(&mut self.is_restoring, true) {
+        // A node fills one volume at a time, and the tasks of a step would be down while it waits there.
+        let Some(node) = logic::jobs::next_node(&job).map(str::to_owned) else { return };
+        let is_node_busy = self.restores.values().any(|busy| *busy == node);
+        if is_node_busy || self.restores.contains_key(&job.id) {
             return;
         }
+        self.restores.insert(job.id.clone(), node);
 
         let keys = settings.keys.clone().unwrap_or_default();
-        let work = delay_after_error(restore::take_step(self.context.clone(), keys, job.id));
-        ctx.spawn(wrap_future::<_, Self>(work).map(|(), keeper, ctx| {
-            keeper.is_restoring = false;
+        let work =
+            delay_after_error(restore::take_step(self.context.clone(), keys, job.id.clone()));
+        ctx.spawn(wrap_future::<_, Self>(work).map(move |(), keeper, ctx| {
+            keeper.restores.remove(&job.id);
             keeper.plan_soon(ctx);
         }));
     }

@@ -24,7 +24,7 @@ const OBSTACLE_RETRY_DELAY: Duration = Duration::from_secs(2);
 struct Step {
     context: BackupContext,
     keys: BackupKeys,
-    job_id: String,
+    job: RestoreJob,
     position: usize,
     planned: RestoreStep,
     request: RestoreGroupRequest,
@@ -47,7 +47,7 @@ pub(super) async fn take_step(
 
     let planned = job.steps[position].clone();
     let group = jobs::group_of(&job, &planned);
-    let label = group.label();
+    let label = planned.label();
     let request = RestoreGroupRequest {
         node_id: planned.node_id.clone(),
         name: group.names().into_iter().next().unwrap_or_default(),
@@ -56,10 +56,10 @@ pub(super) async fn take_step(
         replace: job.replaces,
         part: None,
     };
-    let step = Step { context, keys, job_id, position, planned, request };
+    let step = Step { context, keys, job, position, planned, request };
 
     let progress = Arc::new(SnapshotProgress::default());
-    let id = step.job_id.clone();
+    let id = step.job.id.clone();
     let record =
         move |tx: &mut Transaction, activity| jobs::edit(tx, &id, |job| job.activity = activity);
     let activity = format!("restoring {label}");
@@ -75,11 +75,9 @@ pub(super) async fn take_step(
 impl Step {
     async fn restore(&self, progress: &Arc<SnapshotProgress>) -> Result<(), Error> {
         let placement = self.place().await?;
-        let subject = format!(
-            "{} on {}",
-            self.request.group.clone().unwrap_or_default().label(),
-            placement.node_name
-        );
+        jobs::check_node_is_lost(&self.context.store.view(), &self.job)?;
+
+        let subject = format!("{} on {}", self.planned.label(), placement.node_name);
         if placement.has_begun_anew {
             return Err(refused(format!(
                 "its service has `sticky: prefer`, and has started with new data on {}: `swarmctl restore` \
@@ -96,11 +94,12 @@ impl Step {
         let request =
             RestoreGroupRequest { preferred_node_id: placement.node_id, ..self.request.clone() };
 
-        let id = self.job_id.clone();
+        let id = self.job.id.clone();
         let position = self.position;
         let planned = self.planned.clone();
         let record = move |tx: &mut Transaction, restored: &RestoreGroupResponse| {
-            let RestoreGroupResponse { node_id, message, warnings } = restored.clone();
+            let RestoreGroupResponse { node_id, warnings, .. } = restored.clone();
+            let message = format!("restored {} on {}", planned.label(), tx.node_name(&node_id));
             let finished = RestoreStep {
                 outcome: Outcome::Restored.into(),
                 node_id,
@@ -139,7 +138,7 @@ impl Step {
     }
 
     async fn finish(&self, outcome: Outcome, message: String) -> Result<(), Error> {
-        let id = self.job_id.clone();
+        let id = self.job.id.clone();
         let position = self.position;
         let finished = RestoreStep { outcome: outcome.into(), message, ..self.planned.clone() };
 

@@ -153,7 +153,7 @@ impl Restoration {
     }
 
     /// Returns the refusals, for a caller that goes on without that data. The restore then no longer fails because of them.
-    pub(crate) fn take_refusals(&mut self) -> Vec<String> {
+    pub(crate) fn give_up_refused_data(&mut self) -> Vec<String> {
         match &mut self.source {
             Source::Record(plan) => mem::take(&mut plan.refusals),
             Source::Old(old) => mem::take(&mut old.plan.refusals),
@@ -167,15 +167,13 @@ impl Restoration {
         text::findings::print_all(&FindingCode::BackupIncomplete.for_each_of(&plan.refusals));
     }
 
-    /// Names the snapshot of release 0.6, for a user who is about to give data up. A plan uses that snapshot only if the cluster
-    /// has saved no data yet.
-    pub(crate) async fn name_unused_old_snapshot(&self, client: &Client) {
-        if matches!(self.source, Source::Old(_)) || self.planned().refusals.is_empty() {
-            return;
-        }
+    /// Names the snapshot of release 0.6 if it may have data that the plan lacks, or newer data. A plan uses that snapshot only if
+    /// the cluster has saved no data yet. The advised commands get the `context`, if there is one.
+    pub(crate) async fn name_unused_old_snapshot(&self, client: &Client, context: Option<&str>) {
+        let Source::Record(plan) = &self.source else { return };
 
         let advice = match calls::old_snapshots(client).await {
-            Ok(snapshots) => old::describe_newest(&snapshots),
+            Ok(snapshots) => old::advise_on_newest(&snapshots, plan, context),
             Err(error) => Some(format!("cannot look for snapshots of release 0.6: {error}")),
         };
         if let Some(advice) = advice {
@@ -201,9 +199,9 @@ impl Restoration {
             Source::Old(old) => return Box::pin(old.run(client, &self.request)).await,
         };
 
-        let mut errors = Vec::from_iter(plan.refusals.into_iter().map(Error::Failed));
+        let mut errors = Vec::from_iter(plan.refusals.iter().cloned().map(Error::Failed));
         if !plan.steps.is_empty() {
-            let request = RestoreRequest { confirmed_at: plan.at, ..self.request };
+            let request = RestoreRequest { confirmed: Some(plan), ..self.request };
             errors.extend(Box::pin(job::start_and_follow(client, request)).await.err());
         } else if errors.is_empty() {
             text::print_line("there is no data to restore")?;

@@ -23,7 +23,7 @@ pub(super) struct Closing {
     context: Option<SavedContext>,
     becomes_default: bool,
     /// The value of `--context` that leads to the founder alone.
-    founder_url: String,
+    pub(super) founder_url: String,
     has_locked_managers: bool,
 }
 

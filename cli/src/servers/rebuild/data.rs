@@ -2,10 +2,7 @@
 
 use protocol::{
     finding::FindingCode,
-    remedy,
-    swarm::{
-        BindVolumeRequest, CopyFault, LocalVolume, LostData, RestoreRequest, restore_request::Scope,
-    },
+    swarm::{BindVolumeRequest, CopyFault, LocalVolume, RestoreRequest, restore_request::Scope},
 };
 use swarm_client::{Client, Error};
 
@@ -16,7 +13,7 @@ use crate::{question::Question, servers::handover, text};
 #[derive(Default)]
 struct Omissions {
     refusals: Vec<String>,
-    notices: Vec<String>,
+    rejoining_volumes: Vec<String>,
 }
 
 /// Restores all data that has a snapshot. Fails if other data is missing, unless the user gives that up.
@@ -24,13 +21,14 @@ pub(super) async fn bring_back(
     client: &mut Client,
     flags: &RebuildCluster,
     lost: &[LostNode<'_>],
+    founder_url: &str,
 ) -> Result<(), Error> {
-    let omissions = Box::pin(restore(client, flags, lost)).await.map_err(|error| {
+    let omissions = Box::pin(restore(client, flags, lost, founder_url)).await.map_err(|error| {
         Error::Failed(format!("{error}. To finish the rebuild, repeat this command"))
     })?;
     let gives_up = handover::accepts_loss(&flags.accepted);
 
-    let mut unsaved = settle_founder(client, &omissions.notices, gives_up).await?;
+    let mut unsaved = settle_founder(client, &omissions.rejoining_volumes, gives_up).await?;
     for node in lost {
         unsaved.extend(settle_lost_node(client, node, gives_up).await?);
     }
@@ -55,6 +53,7 @@ async fn restore(
     client: &mut Client,
     flags: &RebuildCluster,
     lost: &[LostNode<'_>],
+    founder_url: &str,
 ) -> Result<Omissions, Error> {
     let successors = lost
         .iter()
@@ -69,7 +68,7 @@ async fn restore(
         return Ok(Omissions::default());
     };
     restore.show();
-    restore.name_unused_old_snapshot(client).await;
+    restore.name_unused_old_snapshot(client, Some(founder_url)).await;
 
     let has_nothing_to_lose = restore.planned().steps.is_empty();
     if !flags.yes && !has_nothing_to_lose {
@@ -77,23 +76,23 @@ async fn restore(
         Question { text: "Restore this data?", refusal, remedy: "add --yes" }.ask().await?;
     }
 
-    let notices = restore.planned().notices.clone();
-    let refusals = restore.take_refusals();
+    let rejoining_volumes = restore.planned().rejoining_volumes.clone();
+    let refusals = restore.give_up_refused_data();
     Box::pin(restore.run(client)).await?;
-    Ok(Omissions { refusals, notices })
+    Ok(Omissions { refusals, rejoining_volumes })
 }
 
 /// Names the volumes of the restored manager that have not come back, and releases them if the user `gives_up` that data. That
 /// node has its old ID, so it is not among the lost ones.
 async fn settle_founder(
     client: &mut Client,
-    notices: &[String],
+    rejoining: &[String],
     gives_up: bool,
 ) -> Result<Vec<String>, Error> {
     let node_id = client.node_id.clone();
     let list = async |client: &mut Client| client.local_volumes(Some(&node_id)).await;
     let mut volumes = client.until_answered(list).await?.volumes;
-    volumes.retain(|volume| volume.node_id == node_id && is_unsaved(volume, notices));
+    volumes.retain(|volume| volume.node_id == node_id && is_unsaved(volume, rejoining));
 
     if gives_up {
         for volume in &volumes {
@@ -110,12 +109,9 @@ async fn settle_founder(
     Ok(volumes.iter().map(describe).collect())
 }
 
-/// Whether a volume is missing after the restore. That of a member of a group does not count if a notice says how it rejoins.
-fn is_unsaved(volume: &LocalVolume, notices: &[String]) -> bool {
-    let release = remedy::release_volume(&volume.name).to_string();
-    let rejoins = notices.iter().any(|notice| notice.contains(&release));
-
-    volume.standing == CopyFault::Missing.adjective() && !rejoins
+/// Whether a volume is missing after the restore. One that is `rejoining` its group does not count.
+fn is_unsaved(volume: &LocalVolume, rejoining: &[String]) -> bool {
+    volume.standing == CopyFault::Missing.adjective() && !rejoining.contains(&volume.name)
 }
 
 /// Moves the remaining pins of a lost node. Names its data that has not come back, and releases that if the user `gives_up` on it.
@@ -127,8 +123,10 @@ async fn settle_lost_node(
     let mut unsaved = handover::plan(client, &node.saved.id, None).await?.data;
     unsaved.retain(|data| !data.is_replicated);
 
-    let abandoned: &[LostData] = if gives_up { &unsaved } else { &[] };
-    handover::move_services(client, &node.saved.id, node.successor, abandoned).await?;
+    // Only its pin tells a repeated command that a service has lost a path.
+    if gives_up || unsaved.is_empty() {
+        handover::move_services(client, &node.saved.id, node.successor, &unsaved).await?;
+    }
 
     let describe = |data| handover::describe_unsaved(data, &node.saved.hostname).message;
     Ok(unsaved.iter().map(describe).collect())
@@ -145,10 +143,10 @@ mod tests {
             standing: fault.adjective().into(),
             ..Default::default()
         };
-        let notices = [format!("let it rejoin with {}", remedy::release_volume("kv_first"))];
+        let rejoining = ["kv_first".to_owned()];
 
-        assert!(is_unsaved(&volume("kv", CopyFault::Missing), &notices));
-        assert!(!is_unsaved(&volume("kv", CopyFault::None), &notices));
-        assert!(!is_unsaved(&volume("kv_first", CopyFault::Missing), &notices));
+        assert!(is_unsaved(&volume("kv", CopyFault::Missing), &rejoining));
+        assert!(!is_unsaved(&volume("kv", CopyFault::None), &rejoining));
+        assert!(!is_unsaved(&volume("kv_first", CopyFault::Missing), &rejoining));
     }
 }

@@ -99,7 +99,7 @@ pub(crate) async fn run(flags: RebuildCluster) -> Result<(), Error> {
     Box::pin(replace_lost_nodes(client, &flags, &note, &lost, &servers)).await?;
     closing.save_context()?;
 
-    Box::pin(data::bring_back(client, &flags, &lost)).await?;
+    Box::pin(data::bring_back(client, &flags, &lost, &closing.founder_url)).await?;
 
     let services = handover::active_services(client).await?;
     let outcome = handover::await_services(client, &services).await;

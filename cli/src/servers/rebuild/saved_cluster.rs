@@ -32,6 +32,8 @@ pub(super) struct SavedNode {
 pub(super) struct SavedSet {
     label: String,
     complete_at_milliseconds: Option<i64>,
+    /// The writable mounts that no backup includes.
+    unsaved: Vec<String>,
 }
 
 impl SavedNode {
@@ -56,7 +58,7 @@ impl SavedCluster {
         namesake.or_else(|| hostnames.iter().position(is_new_name)).unwrap_or(0)
     }
 
-    /// Says how old the state and the data of each project are.
+    /// Says how old the state and the data of each project are, and what the backups lack.
     pub(super) fn ages(&self, now: &Timestamp) -> Page {
         let age = |milliseconds: i64| {
             let time = Timestamp { seconds: milliseconds / 1000, nanos: 0 };
@@ -71,6 +73,9 @@ impl SavedCluster {
         for set in &self.sets {
             let age = set.complete_at_milliseconds.map_or("no complete backup".to_owned(), age);
             page.line(format!("  {}: {age}", set.label));
+            for mount in &set.unsaved {
+                page.line(format!("    not saved, so its service may start without data: {mount}"));
+            }
         }
         page
     }

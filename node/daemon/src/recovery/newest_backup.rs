@@ -47,7 +47,7 @@ impl NewestBackup {
         let unreadable = || format!("cannot read the backups at {}", keys.destination);
         let state = repository.newest_state().await.with_context(unreadable)?;
         let old = match newest_of_release_0_6(&destination).await {
-            // It is a repository of somebody else.
+            // The repository does not belong to this cluster.
             Err(Error::Known(Cause::WrongPassphrase)) if state.is_some() => None,
             Err(error) if state.is_some() => {
                 let warning = "Warning: the backups of release 0.6 cannot be read, and are ignored";

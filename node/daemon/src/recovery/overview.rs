@@ -44,6 +44,7 @@ struct SavedNode {
 struct SavedSet {
     label: String,
     complete_at_milliseconds: Option<i64>,
+    unsaved: Vec<String>,
 }
 
 impl BackupOverview {
@@ -58,10 +59,12 @@ impl BackupOverview {
 
         let mut sets = Vec::new();
         for set in view.all_states::<BackupSet>() {
-            if set.kind() != Kind::Cluster && !set.items.is_empty() {
+            let has_data = !set.items.is_empty() || !set.unsaved.is_empty();
+            if set.kind() != Kind::Cluster && has_data {
                 sets.push(SavedSet {
                     label: set.label(),
                     complete_at_milliseconds: set.complete_at(),
+                    unsaved: set.unsaved,
                 });
             }
         }

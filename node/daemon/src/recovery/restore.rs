@@ -167,7 +167,8 @@ async fn restore_newest(
             header.missing_blob_count.saturating_sub(state.blob_count as u64);
     }
     let groups = catalog.map_or_else(|| last_saved_groups(&view), |catalog| catalog.groups);
-    let next_step = "If a machine is lost, `swarmctl node replace NODE` brings its data back.";
+    let next_step = "`swarmctl restore` brings back the data that a project had on this node. For another lost \
+                     machine, use `swarmctl node replace NODE`.";
     let standing = if is_rehearsal { BackupStanding::Rehearsal } else { BackupStanding::Restored };
     let cluster = RestoredCluster {
         view: with_keys(&view, &backup.keys, standing)?,
@@ -326,7 +327,7 @@ fn check_empty(folder: &Path) -> Result<()> {
         entries => entries.with_context(|| format!("cannot read {}", folder.display()))?,
     };
 
-    // The key is written last. Without it, nobody can read the log of a killed restore.
+    // The key is written last. Without it, the log of a killed restore cannot be read.
     let is_unfinished =
         folder.join(RESTORING).exists() && !Identity::may_exist(&folder.join(CERTIFICATES));
     let is_ignored = |entry: fs::DirEntry| {
@@ -392,8 +393,8 @@ impl RestoredCluster {
         let mut warnings = if self.is_rehearsal { REHEARSAL_WARNING } else { WARNINGS }.to_owned();
 
         if !missing.unsaved.is_empty() {
-            warnings += "\nWarning: before you start swarmd, copy these bind mounts to this machine, or \
-                         their tasks may start with empty folders: ";
+            warnings += "\nWarning: the backup lacks these bind mounts, so their tasks may start with empty \
+                         folders until you copy the files to this machine: ";
             warnings.extend(Vec::from_iter(missing.unsaved.clone()).join(", ").escape_debug());
         }
         if !missing.occupied.is_empty() {

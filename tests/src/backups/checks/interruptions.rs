@@ -102,7 +102,7 @@ impl InterruptionChecker {
         assert!(led_time < limit, "interruptions: the hold of {volume} waits for ever");
     }
 
-    /// Checks a stop that nobody has asked for. A new leader repeats one whose snapshot was not recorded.
+    /// Checks a stop that no operator has asked for. A new leader repeats one whose snapshot was not recorded.
     fn check_stop(&mut self, moment: &Moment<'_>, group: &MountedGroup) {
         let volume = group.first();
         assert!(

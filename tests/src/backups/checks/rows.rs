@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Moment, home};
 use crate::backups::application;
 
-/// The content of a volume that somebody has put in the place of a bound copy.
+/// The content of a volume that an operator has put in the place of a bound copy.
 pub(in crate::backups) const FORGED_ROWS: &[u8] = b"rows of another database";
 
 /// How many of its last rows identify the content of a volume, together with their number. Rows are random bytes.

@@ -159,16 +159,23 @@ async fn check_states(machine: Machine) {
         repository.save_state(folder, &machine.path("blobs"), blob_names, &managers).await
     };
 
+    let save_with_restic = |text: &str, flags: &str| {
+        machine.shell(&format!(
+            "echo {text} >state.backup; RESTIC_PASSWORD={} restic -r destination/project-shop \
+             --no-cache backup {flags} state.backup",
+            machine.keys.password_of(super::REPOSITORY)
+        ));
+    };
+
+    // The clock of an earlier leader was ahead.
+    save_with_restic("outdated", "--tag blobs=0 --tag number=7 --time '2200-01-01 00:00:00'");
+
     let saved = save("whole", slice::from_ref(&"a".to_owned())).await.expect("a snapshot");
     assert!(save("partial", &["b".into(), "swept".into()]).await.is_err());
-    assert_eq!(machine.count("snapshots"), 1);
+    assert_eq!(machine.count("snapshots"), 2);
 
     // A leader has died before it could delete such a snapshot.
-    machine.shell(&format!(
-        "echo partial >state.backup; RESTIC_PASSWORD={} restic -r destination/project-shop --no-cache \
-         backup --tag blobs=1 state.backup",
-        machine.keys.password_of(super::REPOSITORY)
-    ));
+    save_with_restic("partial", "--tag blobs=1 --tag number=9");
 
     let state = repository.newest_state().await.expect("a listing").expect("a state");
     assert_eq!((&state.snapshot_id, &state.manager_addresses), (&saved.snapshot_id, &managers));
@@ -181,7 +188,7 @@ async fn check_states(machine: Machine) {
 
 #[tokio::test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs restic: --features engine")]
-async fn only_a_complete_state_is_found() {
+async fn last_complete_state_is_found_whatever_its_time() {
     Box::pin(check_states(Machine::new())).await;
 }
 

@@ -1,6 +1,9 @@
 //! Finds the file in a snapshot that a user has named.
 
-use std::path::{Component, Path};
+use std::{
+    cmp::Reverse,
+    path::{Component, Path},
+};
 
 use actors_control::control::Error;
 use actors_state::store::View;
@@ -34,7 +37,7 @@ pub fn find(view: &View, request: &FetchBackupFileRequest) -> Result<Option<Snap
     for set in view.all_states::<BackupSet>() {
         found.extend(find_in_set(view, &set, request));
     }
-    found.sort_by_key(|one| -one.file.taken_at);
+    found.sort_by_key(|one| Reverse(one.number));
 
     let mut found = found.into_iter();
     let Some(newest) = found.next() else { return Ok(None) };
@@ -51,6 +54,8 @@ pub fn find(view: &View, request: &FetchBackupFileRequest) -> Result<Option<Snap
 /// The last snapshot of one set that fits a request.
 struct Candidate {
     file: SnapshotFile,
+    /// The number of its snapshot.
+    number: u64,
     /// The name of its volume; `None` for a dump.
     volume: Option<String>,
     set_label: String,
@@ -79,7 +84,7 @@ fn find_in_set(
             path,
             taken_at: *taken_at,
         };
-        Some(Candidate { file, volume, set_label: set.label() })
+        Some(Candidate { file, number: snapshot.number, volume, set_label: set.label() })
     })
 }
 

@@ -7,6 +7,7 @@ use actors_state::store::{Transaction, View};
 use protocol::{
     backups::DAY,
     swarm::{BackupSnapshot, RestoreJob, RestoreStep, SavedGroup, restore_step::Outcome},
+    wire::node_status::State,
 };
 
 use super::{records, refused};
@@ -37,29 +38,60 @@ fn pending_steps(job: &RestoreJob) -> impl Iterator<Item = &RestoreStep> {
     job.steps.iter().filter(|step| step.outcome() == Outcome::Pending)
 }
 
+/// Returns the ID of the node that the next step of a job is meant for. If the leader has yet to select one, that is the
+/// node which has had the data.
+pub fn next_node(job: &RestoreJob) -> Option<&str> {
+    let step = pending_steps(job).next()?;
+
+    if step.node_id.is_empty() { Some(&step.group.as_ref()?.node_id) } else { Some(&step.node_id) }
+}
+
+fn names_of(step: &RestoreStep) -> Vec<String> {
+    step.group.as_ref().map(SavedGroup::names).unwrap_or_default()
+}
+
+/// Whether each of the `steps` is among the `others`, with the same snapshots and the same places.
+fn are_among(steps: &[RestoreStep], others: &[RestoreStep]) -> bool {
+    steps.iter().all(|step| {
+        others
+            .iter()
+            .any(|other| other.sources == step.sources && names_of(other) == names_of(step))
+    })
+}
+
+/// Whether two lists of steps restore the same snapshots into the same places.
+pub fn are_alike(first: &[RestoreStep], second: &[RestoreStep]) -> bool {
+    first.len() == second.len() && are_among(first, second)
+}
+
+/// Returns the open job that has all of these steps.
+pub fn find_open(view: &View, steps: &[RestoreStep]) -> Option<RestoreJob> {
+    open(view).into_iter().find(|job| !steps.is_empty() && are_among(steps, &job.steps))
+}
+
+/// Fails if the node whose data a job takes elsewhere is ready again. That node has newer data.
+pub fn check_node_is_lost(view: &View, job: &RestoreJob) -> Result<(), Error> {
+    let lost = view.node(&job.lost_node_id.as_str().into());
+
+    if lost.is_some_and(|node| node.status.state() == State::Ready) {
+        let name = view.node_name(&job.lost_node_id);
+        return Err(refused(format!("node {name} has returned, and keeps that data")));
+    }
+    Ok(())
+}
+
 /// Stores a new job. If an open job restores the same snapshots into the same places, it is returned instead.
 pub fn start(tx: &mut Transaction, job: RestoreJob) -> Result<RestoreJob, Error> {
-    let names_of =
-        |step: &RestoreStep| step.group.as_ref().map(SavedGroup::names).unwrap_or_default();
+    if let Some(earlier) = find_open(tx, &job.steps) {
+        return Ok(earlier);
+    }
 
-    for earlier in open(tx) {
-        let is_same = |step: &RestoreStep| {
-            earlier
-                .steps
-                .iter()
-                .any(|other| other.sources == step.sources && names_of(other) == names_of(step))
-        };
-        if !job.steps.is_empty() && job.steps.iter().all(is_same) {
-            return Ok(earlier);
-        }
-
-        let pending = BTreeSet::from_iter(pending_steps(&earlier).flat_map(names_of));
-        if let Some(name) = job.steps.iter().flat_map(names_of).find(|name| pending.contains(name))
-        {
-            return Err(refused(format!(
-                "another restore of {name} is in progress: wait for its end"
-            )));
-        }
+    let pending = BTreeSet::from_iter(open(tx).iter().flat_map(pending_steps).flat_map(names_of));
+    let is_taken = |step: &&RestoreStep| names_of(step).iter().any(|name| pending.contains(name));
+    if let Some(label) = job.steps.iter().find(is_taken).map(RestoreStep::label) {
+        return Err(refused(format!(
+            "another restore of {label} is in progress: wait for its end"
+        )));
     }
 
     // From now on, no run of these sets deletes a snapshot.

@@ -11,11 +11,11 @@ const NO_MARKER: &str = "the destination lacks the marker of `backup init`: chec
 /// What `backup init` does with a destination.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Adoption {
-    /// It has no backups yet, so it gets a marker, and the record begins anew.
+    /// It has no backups yet, so it gets a marker, and the record begins again.
     New,
     /// It has the backups of the record.
     Own,
-    /// An earlier `backup init` of this cluster has marked it. The record begins anew.
+    /// An earlier `backup init` of this cluster has marked it. The record begins again.
     Remarked,
 }
 

@@ -39,3 +39,7 @@ pub(super) fn policy_of(settings: &BackupSettings) -> BackupPolicy {
 pub(super) fn refused(reason: impl ToString) -> Error {
     Error::FailedPrecondition(reason.to_string())
 }
+
+pub fn destination_of(settings: &BackupSettings) -> Option<&str> {
+    settings.keys.as_ref().map(|keys| keys.destination.as_str())
+}

@@ -112,7 +112,8 @@ impl BackupPlan {
         }
 
         for service in view.services() {
-            let dumps = dumps_of(service, settings);
+            let mut dumps = dumps_of(service, settings);
+            dumps.retain(|dump| !saved_elsewhere.contains(&dump.name));
             if !dumps.is_empty() {
                 plan.set_of(Owner::of_service(service)).dumps.extend(dumps);
             }

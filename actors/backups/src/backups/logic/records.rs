@@ -1,5 +1,10 @@
 //! Reads and writes the record of backups: the sets with their items, and the snapshots.
 
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
 use actors_control::control::Error;
 use actors_state::store::{Transaction, View};
 use protocol::{
@@ -12,25 +17,38 @@ use super::{
     retention::ENDED_AGE_MIN,
 };
 
-/// The outcome of one attempt to save some items together.
-#[derive(Clone, Debug, Default)]
+/// How many snapshots of a set may wait for their deletion. Further ones stay listed until the repository is cleaned.
+pub(super) const EXPIRED_MAX: usize = 2000;
+
+/// One attempt to save some items together.
+#[derive(Clone, Debug)]
 pub struct Attempt {
-    /// Those of all its items.
+    /// The keys of the items.
     pub keys: Vec<String>,
     pub began_at: i64,
     /// Whether it could stop tasks, as at night or by hand.
     pub is_of_night: bool,
-    /// It has all items apart from the omitted ones.
+    pub has_interrupted: bool,
+    pub outcome: Result<Achievement, Failure>,
+}
+
+/// What an attempt without a failure has done.
+#[derive(Clone, Debug, Default)]
+pub struct Achievement {
+    /// It has all items apart from the omitted ones. `None` if all are omitted, or have to wait for the night.
     pub snapshot: Option<BackupSnapshot>,
-    /// The ID of a snapshot that lacks files, or that the leader could not find.
-    pub worthless_id: Option<String>,
-    pub failure: Option<String>,
     /// Why a brief pause is not enough for the items.
     pub obstacle: Option<String>,
-    /// The keys of the items that were left out, each with its reason.
-    pub omissions: Vec<(String, String)>,
-    pub has_interrupted: bool,
+    /// Why some items were left out, by their keys.
+    pub omissions: BTreeMap<String, String>,
     pub paused_milliseconds: u64,
+}
+
+#[derive(Clone, Debug)]
+pub struct Failure {
+    pub cause: String,
+    /// The ID of a snapshot that lacks files, or that the leader could not find.
+    pub worthless_id: Option<String>,
 }
 
 pub fn snapshot_key(repository: &str, id: &str) -> String {
@@ -42,8 +60,25 @@ pub fn snapshots_of(view: &View, repository: &str) -> Vec<BackupSnapshot> {
     let stored = view.states::<BackupSnapshot>(&snapshot_key(repository, ""));
 
     let mut snapshots = Vec::from_iter(stored.filter_map(|(key, _)| view.state(key)));
-    snapshots.sort_by_key(|snapshot: &BackupSnapshot| -snapshot.taken_at);
+    snapshots.sort_by_key(|snapshot: &BackupSnapshot| Reverse(snapshot.number));
     snapshots
+}
+
+/// Returns the number of the newest snapshot of any set.
+pub fn last_snapshot_number(view: &View) -> u64 {
+    view.state::<BackupSet>(CLUSTER_REPOSITORY).map_or(0, |state| state.last_snapshot_number)
+}
+
+/// Returns the IDs of all snapshots, by their repositories.
+pub fn all_snapshot_ids(view: &View) -> BTreeMap<String, BTreeSet<String>> {
+    let mut ids = BTreeMap::<String, BTreeSet<String>>::new();
+
+    for (repository, id) in
+        view.states::<BackupSnapshot>("").filter_map(|(key, _)| key.split_once('/'))
+    {
+        ids.entry(repository.to_owned()).or_default().insert(id.to_owned());
+    }
+    ids
 }
 
 pub fn has_snapshots(view: &View, repository: &str) -> bool {
@@ -142,7 +177,7 @@ fn updated(view: &View, listing: &BackupSet, now: i64) -> Option<BackupSet> {
     })
 }
 
-/// Records an attempt. A new snapshot makes the state of the cluster due, so that the destination gets a copy of its record.
+/// Records an attempt, and gives its snapshot the next number.
 pub fn record_attempt(
     tx: &mut Transaction,
     repository: &str,
@@ -155,15 +190,26 @@ pub fn record_attempt(
     edit_set(tx, repository, |set| {
         let attempted = set.items.iter_mut().filter(|item| attempt.keys.contains(&item.key));
         attempted.for_each(|item| attempt.apply_to(item));
-        set.expired_ids.extend(attempt.worthless_id.clone());
+        if let Err(failure) = &attempt.outcome {
+            set.expired_ids.extend(failure.worthless_id.clone());
+        }
     })?;
 
-    let Some(snapshot) = &attempt.snapshot else { return Ok(()) };
-    tx.put_state(&snapshot_key(repository, &snapshot.id), snapshot)?;
-    if repository != CLUSTER_REPOSITORY {
-        edit_set(tx, CLUSTER_REPOSITORY, |state| state.requested_run += 1)?;
+    let Ok(Achievement { snapshot: Some(snapshot), .. }) = &attempt.outcome else { return Ok(()) };
+    let number = last_snapshot_number(tx) + 1;
+    let numbered = BackupSnapshot { number, ..snapshot.clone() };
+    tx.put_state(&snapshot_key(repository, &snapshot.id), &numbered)?;
+
+    edit_set(tx, CLUSTER_REPOSITORY, |state| state.last_snapshot_number = number)?;
+    request_copy_of_record(tx, repository)
+}
+
+/// Makes the state of the cluster due after the snapshots of another repository have changed. The state has the record.
+fn request_copy_of_record(tx: &mut Transaction, repository: &str) -> Result<(), Error> {
+    if repository == CLUSTER_REPOSITORY {
+        return Ok(());
     }
-    Ok(())
+    edit_set(tx, CLUSTER_REPOSITORY, |state| state.requested_run += 1)
 }
 
 impl Attempt {
@@ -173,16 +219,21 @@ impl Attempt {
             item.interrupted_at = self.began_at;
         }
 
-        if let Some(failure) = &self.failure {
+        match &self.outcome {
+            Ok(achievement) => achievement.apply_to(item, self.began_at),
             // No snapshot of it was due, and none would end the failure before the night.
-            if item.is_nightly() && !self.is_of_night {
-                return;
+            Err(_) if item.is_nightly() && !self.is_of_night => {}
+            Err(failure) => {
+                item.failure.clone_from(&failure.cause);
+                item.omission.clear();
             }
-            item.failure.clone_from(failure);
-            item.omission.clear();
-            return;
         }
-        if let Some((_, omission)) = self.omissions.iter().find(|(key, _)| *key == item.key) {
+    }
+}
+
+impl Achievement {
+    fn apply_to(&self, item: &mut BackupItem, began_at: i64) {
+        if let Some(omission) = self.omissions.get(&item.key) {
             item.omission.clone_from(omission);
             item.failure.clear();
             return;
@@ -190,7 +241,7 @@ impl Attempt {
 
         // The time without data does not count against an item that has just got some.
         if !item.omission.is_empty() && item.saved_at == 0 {
-            item.first_seen_at = self.began_at;
+            item.first_seen_at = began_at;
         }
         item.omission.clear();
         if item.kind() == Kind::Data {
@@ -207,28 +258,35 @@ impl Attempt {
 
 /// Takes snapshots off the record. They are deleted when their repository is next cleaned.
 pub fn expire(tx: &mut Transaction, repository: &str, ids: &[String]) -> Result<(), Error> {
+    let waiting = tx.state::<BackupSet>(repository).map_or(0, |set| set.expired_ids.len());
+    if waiting >= EXPIRED_MAX {
+        return Ok(());
+    }
+
     for id in ids {
         tx.remove_state::<BackupSnapshot>(&snapshot_key(repository, id))?;
     }
     edit_set(tx, repository, |set| set.expired_ids.extend_from_slice(ids))?;
 
     // The record at the destination must not list what is about to be deleted.
-    if repository != CLUSTER_REPOSITORY {
-        edit_set(tx, CLUSTER_REPOSITORY, |state| state.requested_run += 1)?;
-    }
-    Ok(())
+    request_copy_of_record(tx, repository)
 }
 
 /// Removes some of the records, which belong to an earlier destination. Returns whether any are left.
+///
+/// The sets go last, because the numbers of new snapshots must not begin again while old ones are listed.
 pub fn forget_some(tx: &mut Transaction, count: usize) -> Result<bool, Error> {
     let snapshots = tx.states::<BackupSnapshot>("").map(|(key, _)| key.to_owned());
     let snapshots = Vec::from_iter(snapshots.take(count));
+    if !snapshots.is_empty() {
+        snapshots.iter().try_for_each(|key| tx.remove_state::<BackupSnapshot>(key))?;
+        return Ok(true);
+    }
+
     let sets =
         Vec::from_iter(tx.states::<BackupSet>("").map(|(key, _)| key.to_owned()).take(count));
-
-    snapshots.iter().try_for_each(|key| tx.remove_state::<BackupSnapshot>(key))?;
     sets.iter().try_for_each(|key| tx.remove_state::<BackupSet>(key))?;
-    Ok(snapshots.len() == count || sets.len() == count)
+    Ok(sets.len() == count)
 }
 
 /// Asks for a run of some sets. Returns the number of each request, by its repository.

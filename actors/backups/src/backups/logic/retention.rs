@@ -16,7 +16,7 @@ pub(super) const ENDED_AGE_MIN: i64 = 7 * DAY;
 /// How many earlier volumes of the same name keep their last snapshots.
 const PREDECESSORS_MAX: usize = 3;
 
-/// A rule that keeps the last snapshot in each of so many periods.
+/// A rule that keeps the last snapshot in each of `count` periods.
 struct PeriodRule {
     count: u32,
     /// Returns the same value for all days of one period.

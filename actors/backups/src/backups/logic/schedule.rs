@@ -10,7 +10,7 @@ use protocol::{
     },
 };
 
-use super::policy_of;
+use super::{policy_of, records::EXPIRED_MAX};
 
 /// How many sets are saved at once, beside the state of the cluster. Each runs restic and rclone.
 const RUNS_MAX: usize = 4;
@@ -135,7 +135,7 @@ impl Moment {
             items.extend(occasion.map(|occasion| (item.key.clone(), occasion)));
         }
 
-        // Nobody waits for the cleaning, so it is no part of a run by hand.
+        // A client should not wait for the cleaning, so a run by hand has none.
         let cleans = request.is_none() && self.is_cleaning_due(set);
         let is_due = request.is_some() || cleans || !items.is_empty();
         is_due.then(|| DueRun { repository: set.repository(), items, request, cleans })
@@ -164,7 +164,7 @@ impl Moment {
         is_early_turn_due || (!is_new && self.now / interval != item.attempted_at / interval)
     }
 
-    /// A dump disturbs nobody, so a failed one is also repeated by day.
+    /// A dump disturbs no task, so a failed one is also repeated by day.
     fn is_dump_due(&self, item: &BackupItem) -> bool {
         let is_wanted = !self.is_tonight(item.saved_at) && !self.is_tonight(item.first_seen_at);
         let may_try = !self.is_tonight(item.attempted_at)
@@ -185,11 +185,13 @@ impl Moment {
     }
 
     fn is_cleaning_due(&self, set: &BackupSet) -> bool {
-        let is_wanted =
+        let is_nightly_turn =
             !self.is_tonight(set.cleaned_at) && self.has_passed(set.cleaned_at, DAY / 2);
+        let has_backlog = set.expired_ids.len() >= EXPIRED_MAX
+            && self.has_passed(set.cleaned_at, CLEANING_RETRY_DELAY);
 
         set.has_repository
-            && is_wanted
+            && (is_nightly_turn || has_backlog)
             && self.has_passed(set.cleaning_failed_at, CLEANING_RETRY_DELAY)
     }
 }

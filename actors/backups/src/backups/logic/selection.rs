@@ -1,6 +1,6 @@
 //! Finds the last snapshot of each wanted volume or folder, and joins these snapshots into one catalog.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use actors_state::store::View;
 use protocol::swarm::{
@@ -25,23 +25,24 @@ pub(super) struct Choice {
     pub(super) source: RestoreSource,
     /// The group of the snapshot, without its volumes.
     pub(super) group: SavedGroup,
-    /// Those of the snapshot.
+    /// Where services mounted the volumes of the snapshot.
     pub(super) uses: Vec<PlaceUse>,
 }
 
 impl History {
-    /// Reads the snapshots up to a time, or all if that is 0.
-    pub(super) fn until(view: &View, at: i64) -> Self {
+    /// Reads the snapshots up to a number, and up to a time unless that is 0.
+    pub(super) fn until(view: &View, at: i64, last_number: u64) -> Self {
         let mut recorded = Vec::new();
 
         for repository in view.all_states::<BackupSet>().map(|set| set.repository()) {
             for snapshot in snapshots_of(view, &repository) {
-                if snapshot.group.is_some() && (at == 0 || snapshot.taken_at <= at) {
+                let is_in_time = at == 0 || snapshot.taken_at <= at;
+                if snapshot.group.is_some() && is_in_time && snapshot.number <= last_number {
                     recorded.push(RecordedSnapshot { repository: repository.clone(), snapshot });
                 }
             }
         }
-        recorded.sort_by_key(|one| -one.snapshot.taken_at);
+        recorded.sort_by_key(|one| Reverse(one.snapshot.number));
         Self(recorded)
     }
 

@@ -60,3 +60,14 @@ fn step_ends_only_once() {
     assert!(jobs::finish_step(&mut tx, "first", 0, restored).is_err());
     assert_eq!(jobs::expired(&tx, 2 * DAY), ["first"]);
 }
+
+#[test]
+fn data_of_a_replaced_node_is_not_restored_after_that_node_has_returned() {
+    let mut tx = saved_shop();
+    let replacement = RestoreJob { lost_node_id: "a".into(), ..job("first", 100) };
+    assert!(jobs::check_node_is_lost(&tx, &replacement).is_err());
+    assert!(jobs::check_node_is_lost(&tx, &job("other", 100)).is_ok());
+
+    take_down(&mut tx, "a");
+    assert!(jobs::check_node_is_lost(&tx, &replacement).is_ok());
+}

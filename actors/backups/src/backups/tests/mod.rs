@@ -23,7 +23,7 @@ use rollout::NAMESPACE_LABEL;
 
 use super::logic::{
     plan::{BackupPlan, data_key},
-    records::{Attempt, outdated_sets, record_attempt, update_set},
+    records::{Achievement, Attempt, outdated_sets, record_attempt, update_set},
 };
 
 /// Noon of a Thursday, in UTC.
@@ -126,8 +126,14 @@ fn save_nodes(tx: &mut Transaction, nodes: &[&str], now: i64) {
                 ..snapshot_of(&plan, group, now)
             };
             let keys = group.volumes.iter().map(data_key).collect();
-            let attempt =
-                Attempt { keys, began_at: now, snapshot: Some(snapshot), ..Default::default() };
+            let outcome = Ok(Achievement { snapshot: Some(snapshot), ..Default::default() });
+            let attempt = Attempt {
+                keys,
+                began_at: now,
+                is_of_night: false,
+                has_interrupted: false,
+                outcome,
+            };
             record_attempt(tx, repository, &attempt).unwrap();
         }
     }

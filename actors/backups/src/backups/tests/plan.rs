@@ -93,3 +93,17 @@ fn dump_in_the_files_replaces_an_imported_one() {
 
     assert_eq!(labels(&BackupPlan::of(&tx, &settings), SHOP), ["db.dump", "shop_log.sql"]);
 }
+
+#[test]
+fn imported_dump_can_be_left_out() {
+    let mut tx = cluster();
+    add_service(&mut tx, "shop_db", "a", &["shop_data"]);
+    let dump =
+        ImportedDump { name: "db.sql".into(), service: "shop_db".into(), ..Default::default() };
+    let policy =
+        BackupPolicy { saved_elsewhere: vec!["db.sql".into()], ..BackupPolicy::standard() };
+    let settings =
+        BackupSettings { policy: Some(policy), imported_dumps: vec![dump], ..Default::default() };
+
+    assert_eq!(labels(&BackupPlan::of(&tx, &settings), SHOP), ["shop_data"]);
+}

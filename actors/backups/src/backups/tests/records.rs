@@ -3,7 +3,7 @@
 use protocol::backups::CLUSTER_REPOSITORY;
 
 use super::*;
-use crate::backups::logic::records::{expire, snapshots_of};
+use crate::backups::logic::records::{Failure, expire, forget_some, snapshots_of};
 
 const KEY: &str = "data/shop_data/";
 
@@ -14,8 +14,22 @@ fn saved_shop() -> Transaction {
     tx
 }
 
-fn attempt_at(began_at: i64) -> Attempt {
-    Attempt { keys: vec![KEY.into()], began_at, ..Default::default() }
+fn attempt_at(began_at: i64, outcome: Result<Achievement, Failure>) -> Attempt {
+    Attempt {
+        keys: vec![KEY.into()],
+        began_at,
+        is_of_night: false,
+        has_interrupted: false,
+        outcome,
+    }
+}
+
+fn failed_at(began_at: i64, cause: &str) -> Attempt {
+    attempt_at(began_at, Err(Failure { cause: cause.into(), worthless_id: None }))
+}
+
+fn prevented_at(began_at: i64, obstacle: &str) -> Attempt {
+    attempt_at(began_at, Ok(Achievement { obstacle: Some(obstacle.into()), ..Default::default() }))
 }
 
 fn remove_shop(tx: &mut Transaction) {
@@ -49,7 +63,7 @@ fn new_volume_ends_the_completeness_of_its_set_until_it_is_saved() {
 fn failure_keeps_the_time_of_the_last_snapshot_and_a_success_ends_it() {
     let mut tx = saved_shop();
 
-    let failed = Attempt { failure: Some("no space".into()), ..attempt_at(NOON + HOUR) };
+    let failed = failed_at(NOON + HOUR, "no space");
     record_attempt(&mut tx, SHOP, &failed).unwrap();
     let set = stored_set(&tx, SHOP);
     assert_eq!((set.failed_items().count(), set.complete_at()), (1, Some(NOON)));
@@ -61,9 +75,8 @@ fn failure_keeps_the_time_of_the_last_snapshot_and_a_success_ends_it() {
 #[test]
 fn obstacle_by_day_hides_no_failure_of_the_night() {
     let mut tx = saved_shop();
-    let failed = Attempt { failure: Some("no space".into()), ..attempt_at(NOON + 16 * HOUR) };
-    let prevented =
-        Attempt { obstacle: Some("it is a process".into()), ..attempt_at(NOON + 17 * HOUR) };
+    let failed = failed_at(NOON + 16 * HOUR, "no space");
+    let prevented = prevented_at(NOON + 17 * HOUR, "it is a process");
 
     record_attempt(&mut tx, SHOP, &failed).unwrap();
     record_attempt(&mut tx, SHOP, &prevented).unwrap();
@@ -75,11 +88,8 @@ fn obstacle_by_day_hides_no_failure_of_the_night() {
 #[test]
 fn snapshot_that_lacks_files_is_deleted_and_never_listed() {
     let mut tx = saved_shop();
-    let defective = Attempt {
-        failure: Some("unreadable".into()),
-        worthless_id: Some("bad".into()),
-        ..attempt_at(NOON + HOUR)
-    };
+    let failure = Failure { cause: "unreadable".into(), worthless_id: Some("bad".into()) };
+    let defective = attempt_at(NOON + HOUR, Err(failure));
 
     record_attempt(&mut tx, SHOP, &defective).unwrap();
 
@@ -114,8 +124,8 @@ fn set_of_a_removed_project_stays_until_its_snapshots_are_deleted() {
 #[test]
 fn nightly_item_cannot_fail_by_day() {
     let mut tx = saved_shop();
-    let prevented = Attempt { obstacle: Some("it is a process".into()), ..attempt_at(NOON + HOUR) };
-    let failed = Attempt { failure: Some("no answer".into()), ..attempt_at(NOON + 2 * HOUR) };
+    let prevented = prevented_at(NOON + HOUR, "it is a process");
+    let failed = failed_at(NOON + 2 * HOUR, "no answer");
     record_attempt(&mut tx, SHOP, &prevented).unwrap();
 
     record_attempt(&mut tx, SHOP, &failed).unwrap();
@@ -123,4 +133,38 @@ fn nightly_item_cannot_fail_by_day() {
 
     record_attempt(&mut tx, SHOP, &Attempt { is_of_night: true, ..failed }).unwrap();
     assert_eq!(stored_set(&tx, SHOP).failed_items().count(), 1);
+}
+
+#[test]
+fn snapshots_are_listed_in_the_order_of_their_records_whatever_the_clock_said() {
+    let mut tx = saved_shop();
+    save_all(&mut tx, NOON + 700 * DAY);
+    save_all(&mut tx, NOON + HOUR);
+
+    let times = Vec::from_iter(snapshots_of(&tx, SHOP).iter().map(|snapshot| snapshot.taken_at));
+
+    assert_eq!(times, [NOON + HOUR, NOON + 700 * DAY, NOON]);
+}
+
+#[test]
+fn snapshots_stay_listed_while_too_many_wait_for_their_deletion() {
+    let mut tx = saved_shop();
+    let expired_ids = Vec::from_iter((0..2000).map(|number| number.to_string()));
+    tx.put_state(SHOP, &BackupSet { expired_ids, ..stored_set(&tx, SHOP) }).unwrap();
+
+    expire(&mut tx, SHOP, &[format!("shop_data@{NOON}")]).unwrap();
+
+    assert_eq!(snapshots_of(&tx, SHOP).len(), 1);
+    assert_eq!(stored_set(&tx, SHOP).expired_ids.len(), 2000);
+}
+
+#[test]
+fn new_snapshot_is_the_newest_after_an_interrupted_change_of_the_destination() {
+    let mut tx = saved_shop();
+    (1..=3).for_each(|hours| save_all(&mut tx, NOON + hours * HOUR));
+    assert!(forget_some(&mut tx, 2).unwrap());
+
+    save_all(&mut tx, NOON + DAY);
+
+    assert_eq!(snapshots_of(&tx, SHOP)[0].taken_at, NOON + DAY);
 }

@@ -7,7 +7,7 @@ use protocol::swarm::{PlannedRestore, RestoreRequest, RestoredServices, restore_
 use protocol::{image_volume::VolumeOwner, objects::Kind, swarm::BackupPolicy};
 
 use super::*;
-use crate::backups::logic::restore_plan;
+use crate::backups::logic::{records::expire, restore_plan};
 
 fn services(project: &str, services: &[&str]) -> RestoredServices {
     let services = services.iter().map(|&name| name.to_owned()).collect();
@@ -29,7 +29,7 @@ fn fills(plan: &PlannedRestore) -> Vec<String> {
     for step in &plan.steps {
         let volumes = step.group.iter().flat_map(|group| &group.volumes).zip(&step.sources);
         lines.extend(volumes.map(|(volume, source)| {
-            format!("{}@{} > {}", source.label, source.taken_at, volume.name)
+            format!("{}@{} > {}", source.path.trim_start_matches('/'), source.taken_at, volume.name)
         }));
     }
     lines
@@ -112,13 +112,61 @@ fn volume_without_a_snapshot_is_named() {
 fn confirmed_plan_ignores_later_snapshots() {
     let mut tx = saved_cluster();
     let scope = || Scope::Services(services("blog", &[]));
-    let confirmed_at = plan(&tx, scope(), 0).unwrap().at;
+    let confirmed = plan(&tx, scope(), 0).ok();
     save_all(&mut tx, 300);
 
-    let request = RestoreRequest { scope: Some(scope()), confirmed_at, ..Default::default() };
+    let request = RestoreRequest { scope: Some(scope()), confirmed, ..Default::default() };
     let planned = restore_plan::plan(&tx, &BackupSettings::default(), &request).unwrap();
 
     assert_eq!(fills(&planned), ["blog_data@200 > blog_data"]);
+}
+
+/// Returns the outcome of a confirmed restore of `shop`, if the cluster changes during the question.
+fn confirm_shop(change: impl FnOnce(&mut Transaction)) -> Result<PlannedRestore, Error> {
+    let mut tx = saved_cluster();
+    let scope = || Scope::Services(services("shop", &[]));
+    let confirmed = plan(&tx, scope(), 0).ok();
+    change(&mut tx);
+
+    let request = RestoreRequest { scope: Some(scope()), confirmed, ..Default::default() };
+    restore_plan::plan(&tx, &BackupSettings::default(), &request)
+}
+
+#[test]
+fn confirmed_snapshot_that_has_expired_is_not_exchanged_for_an_older_one() {
+    let outcome = confirm_shop(|tx| expire(tx, SHOP, &["shop_data@200".into()]).unwrap());
+
+    assert!(outcome.unwrap_err().to_string().contains("repeat the command"));
+}
+
+#[test]
+fn confirmed_restore_does_not_go_on_without_a_node_that_has_just_failed() {
+    let outcome = confirm_shop(|tx| take_down(tx, "b"));
+
+    assert!(outcome.unwrap_err().to_string().contains("node replace"));
+}
+
+#[test]
+fn unsaved_volume_of_a_ready_node_does_not_fail_a_rebuild() {
+    let mut tx = saved_cluster();
+    add_service(&mut tx, "new", "a", &["unsaved"]);
+
+    let planned = plan(&tx, Scope::AllLostData(true), 0).unwrap();
+
+    assert_eq!(planned.refusals, [""; 0]);
+    assert_eq!(planned.notices, ["unsaved on a has no snapshot"]);
+    assert!(planned.lacks_snapshots);
+}
+
+#[test]
+fn snapshot_by_a_clock_that_was_ahead_does_not_stay_the_newest() {
+    let mut tx = saved_cluster();
+    save_all(&mut tx, 9000);
+    save_all(&mut tx, 300);
+
+    let planned = plan(&tx, Scope::Services(services("blog", &[])), 0).unwrap();
+
+    assert_eq!(fills(&planned), ["blog_data@300 > blog_data"]);
 }
 
 #[test]
@@ -155,6 +203,7 @@ fn other_project_gets_the_data_at_the_same_paths() {
     let planned = plan(&tx, from_shop(), 0).unwrap();
 
     assert_eq!(fills(&planned), ["shop_data@200 > staging_pg"]);
+    assert_eq!(planned.steps[0].label(), "staging_pg (from shop)");
     assert!(planned.notices.iter().any(|notice| notice.starts_with("shop_files is left out")));
     let users = &planned.steps[0].group.as_ref().unwrap().volumes[0].users;
     assert!(users.iter().all(|user| !user.starts_with("shop")), "{users:?}");
@@ -232,6 +281,7 @@ fn member_of_a_group_is_not_restored_while_another_has_data() {
     let planned = plan(&tx, Scope::LostNodeId("a".into()), 0).unwrap();
 
     assert_eq!(planned.steps, []);
+    assert_eq!(planned.rejoining_volumes, ["kv_first"]);
     assert!(
         planned.notices[0].contains("swarmctl volume release kv_first"),
         "{:?}",

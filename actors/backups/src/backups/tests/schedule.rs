@@ -196,3 +196,15 @@ fn failed_night_causes_no_extra_pauses_by_day() {
 
     assert_eq!(occasion(failed, NOON + 10 * MINUTE), None);
 }
+
+#[test]
+fn repository_with_a_full_list_of_expired_snapshots_is_cleaned_by_day() {
+    let set = BackupSet {
+        has_repository: true,
+        cleaned_at: NIGHT,
+        expired_ids: vec![String::new(); 2000],
+        ..project("shop", saved_at(NIGHT + 2 * HOUR))
+    };
+
+    assert!(runs(&[set], &[], NIGHT + 2 * HOUR)[0].cleans);
+}

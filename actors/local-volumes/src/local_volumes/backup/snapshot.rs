@@ -51,6 +51,8 @@ pub enum WriterHandling {
     PauseOrStop,
     Stop,
     KeepRunning,
+    /// They may only be stopped, and not now. The node just says which volumes a backup would leave out.
+    Postpone,
 }
 
 /// The order to save a group.
@@ -69,7 +71,7 @@ pub struct SnapshotRequest {
 /// What has become of a group.
 #[derive(Debug, Default)]
 pub struct SnapshotOutcome {
-    /// `None` if a brief pause was impossible, or if all its volumes are left out.
+    /// `None` if it has to wait for the night, or if all its volumes are left out.
     pub snapshot: Option<StoredSnapshot>,
     /// Why a brief pause is not enough for it.
     pub obstacle: Option<String>,
@@ -160,6 +162,7 @@ impl GroupSnapshot<'_> {
         let pause_max = match self.request.writers {
             WriterHandling::BriefPause => BRIEF_PAUSE_MAX,
             WriterHandling::PauseOrStop => LONG_PAUSE_MAX,
+            WriterHandling::Postpone => return Ok(SnapshotOutcome::default()),
             WriterHandling::Stop => {
                 let snapshot = Some(self.save_in_stop().await?);
                 return Ok(SnapshotOutcome { snapshot, ..Default::default() });

@@ -1,6 +1,7 @@
 //! Restores from a snapshot of release 0.6. That is one file with the data of all projects, which this process downloads and
 //! sends to the nodes, as `volume restore` does.
 
+mod choice;
 #[cfg(test)]
 mod tests;
 
@@ -9,18 +10,15 @@ use std::{env, path::Path};
 use backup::Passphrase;
 use protocol::{
     backups::OLD_BACKUP_FILE,
-    remedy,
-    restore_plan::saved_name,
     swarm::{
-        FetchBackupFileRequest, OldSnapshot, PlaceUse, PlannedRestore, RestoreRequest,
-        RestoreSource, RestoreStep, RestoredServices, SavedGroup, SavedVolume, VolumeCatalog,
+        FetchBackupFileRequest, OldSnapshot, PlannedRestore, RestoreRequest, VolumeCatalog,
         restore_request::Scope,
     },
-    wire::{ListServicesRequest, Node, ServiceSpec, node_status::State},
+    wire::ListServicesRequest,
 };
-use rollout::NAMESPACE_LABEL;
 use swarm_client::{Client, Error, error::reason};
 
+use self::choice::{is_ready, of_all_lost_nodes, of_lost_node, of_services};
 use crate::{
     backup::{calls, fetch, times},
     text,
@@ -33,14 +31,6 @@ pub(super) struct OldRestore {
     pub(super) plan: PlannedRestore,
     catalog: VolumeCatalog,
     archives: Archives,
-}
-
-/// What is restored of a backup, and what is not.
-#[derive(Default)]
-struct Choice<'c> {
-    volumes: Vec<&'c SavedVolume>,
-    notices: Vec<String>,
-    refusals: Vec<String>,
 }
 
 impl OldRestore {
@@ -79,7 +69,14 @@ impl OldRestore {
                 of_lost_node(&catalog, &present, &specs, node_id)
             }
             Scope::AllLostData(_) => {
-                Choice { volumes: catalog.volumes().collect(), ..Default::default() }
+                let present = restore::present_catalog(client).await?;
+                let nodes = client.until_answered(async |client| client.all_nodes().await).await?;
+
+                // The restored manager is ready, and has lost its data all the same.
+                let survivors =
+                    nodes.iter().filter(|node| is_ready(node) && node.id != client.node_id);
+                let survivors = Vec::from_iter(survivors.map(|node| node.id.as_str()));
+                of_all_lost_nodes(&catalog, &present, &specs, &survivors)
             }
         };
         if choice.volumes.is_empty() && choice.notices.is_empty() {
@@ -135,15 +132,26 @@ impl OldRestore {
     }
 }
 
-/// Names the newest snapshot with the commands that restore single volumes from it, if there is one.
-pub(super) fn describe_newest(snapshots: &[OldSnapshot]) -> Option<String> {
+/// Names the newest snapshot with the commands that restore single volumes from it, unless a plan has all data, and newer data.
+pub(super) fn advise_on_newest(
+    snapshots: &[OldSnapshot],
+    plan: &PlannedRestore,
+    context: Option<&str>,
+) -> Option<String> {
     let snapshot = fitting_snapshot(snapshots, 0)?;
+    let is_newer = plan.steps.iter().any(|step| step.taken_at() < snapshot.taken_at);
+    if !is_newer && !plan.lacks_snapshots {
+        return None;
+    }
 
+    let data = if is_newer { "newer data" } else { "the missing data" };
+    let flag = context.map(|context| format!(" Give both commands --context {context}."));
     Some(format!(
-        "the snapshot of release 0.6 from {} may have the missing data: run `swarmctl backup fetch \
+        "the snapshot of release 0.6 from {} may have {data}: run `swarmctl backup fetch \
          cluster.backup` and `swarmctl volume restore --passphrase-file PATH cluster.backup \
-         VOLUME` with the passphrase of the backups, and repeat this command",
-        times::exact(snapshot.taken_at)
+         VOLUME`, and repeat this command.{} The passphrase is in the recovery file",
+        times::exact(snapshot.taken_at),
+        flag.unwrap_or_default()
     ))
 }
 
@@ -185,181 +193,4 @@ async fn download(
     // The verification has blocked this thread, so the connection may have timed out.
     client.reopen().await?;
     Ok(opened)
-}
-
-fn of_services<'c>(
-    catalog: &'c VolumeCatalog,
-    wanted: &RestoredServices,
-    specs: &[ServiceSpec],
-) -> Choice<'c> {
-    let volumes = catalog.volumes().filter(|volume| is_wanted(volume, wanted, catalog, specs));
-    let mut choice = Choice { volumes: volumes.collect(), ..Default::default() };
-
-    for name in &wanted.services {
-        let alone = RestoredServices { services: vec![name.clone()], ..wanted.clone() };
-        if !choice.volumes.iter().any(|volume| is_wanted(volume, &alone, catalog, specs)) {
-            choice.refusals.push(format!(
-                "no snapshot has data of service {name} up to that time: leave it out to restore \
-                 the others"
-            ));
-        }
-    }
-    choice
-}
-
-fn is_wanted(
-    volume: &SavedVolume,
-    wanted: &RestoredServices,
-    catalog: &VolumeCatalog,
-    specs: &[ServiceSpec],
-) -> bool {
-    let uses = Vec::from_iter(uses_of(catalog, &volume.name));
-    if uses.is_empty() {
-        return wanted.project.is_empty() && wanted.services.contains(&volume.name);
-    }
-
-    let is_named = |service: &str| {
-        let is_its_name = |name: &String| {
-            name == service || compose::project_service_name(&wanted.project, name) == service
-        };
-        wanted.services.is_empty() || wanted.services.iter().any(is_its_name)
-    };
-    // A service that only reads the data of others must not set them back.
-    let has_writer = uses.iter().any(|one| one.is_written);
-    let mut owners = uses.iter().filter(|one| one.is_written || !has_writer);
-
-    // A use names no stack that `stack deploy` has created, so the label of its service tells.
-    let is_in_stack = |service: &str| {
-        let spec = specs.iter().find(|spec| spec.name() == service);
-        spec.and_then(|spec| spec.label(NAMESPACE_LABEL)) == Some(wanted.project.as_str())
-    };
-
-    owners.any(|one| {
-        (one.project == wanted.project || is_in_stack(&one.service)) && is_named(&one.service)
-    })
-}
-
-fn uses_of<'c>(catalog: &'c VolumeCatalog, place: &'c str) -> impl Iterator<Item = &'c PlaceUse> {
-    catalog.uses.iter().flat_map(|listed| &listed.uses).filter(move |one| one.place == place)
-}
-
-/// Chooses the data that is bound to a lost node now, wherever it was at the time of the backup.
-fn of_lost_node<'c>(
-    catalog: &'c VolumeCatalog,
-    present: &VolumeCatalog,
-    specs: &[ServiceSpec],
-    node_id: &str,
-) -> Choice<'c> {
-    let groups_of = |data: &SavedGroup| {
-        let uses = data.volumes.iter().flat_map(|volume| uses_of(present, &volume.name));
-        let group_of = |one: &PlaceUse| {
-            let group = specs.iter().find(|spec| spec.name() == one.service)?.group()?;
-            Some((one.project.clone(), group))
-        };
-        Vec::from_iter(uses.filter(|one| one.is_written).filter_map(group_of))
-    };
-    let (lost, surviving): (Vec<_>, Vec<_>) =
-        present.groups.iter().partition(|data| data.node_id == node_id);
-    let groups_with_data = Vec::from_iter(surviving.into_iter().flat_map(groups_of));
-
-    let mut choice = Choice::default();
-    for data in lost {
-        // Older data would contradict what the other members have agreed on since.
-        if groups_of(data).iter().any(|group| groups_with_data.contains(group)) {
-            let release = |name: &String| remedy::release_volume(name).to_string();
-            choice.notices.push(format!(
-                "{} is not restored, because other members of its group have data: let it rejoin them with {}",
-                data.label(),
-                Vec::from_iter(data.names().iter().map(release)).join(" and ")
-            ));
-            continue;
-        }
-
-        for volume in &data.volumes {
-            match saved_copy(catalog, present, volume) {
-                Some(saved) => choice.volumes.push(saved),
-                None => choice
-                    .refusals
-                    .push(format!("{} on {} has no snapshot", volume.name, data.node_name)),
-            }
-        }
-    }
-    choice
-}
-
-/// Finds a present volume in a backup. Its users tell the copies of several replicas apart.
-fn saved_copy<'c>(
-    catalog: &'c VolumeCatalog,
-    present: &VolumeCatalog,
-    volume: &SavedVolume,
-) -> Option<&'c SavedVolume> {
-    let name = saved_name(&volume.name, catalog, present);
-    let shares_user =
-        |saved: &SavedVolume| saved.users.iter().any(|user| volume.users.contains(user));
-
-    catalog.volumes().find(|saved| {
-        saved.name == name
-            && (shares_user(saved) || saved.users.is_empty() || volume.users.is_empty())
-    })
-}
-
-impl Choice<'_> {
-    /// Refuses the data of a node that may only be cut off, and may still run its tasks.
-    fn refuse_data_of_absent_nodes(
-        &mut self,
-        catalog: &VolumeCatalog,
-        present: &VolumeCatalog,
-        nodes: &[Node],
-    ) {
-        let is_absent = |home: &&SavedGroup| {
-            nodes.iter().any(|node| node.id == home.node_id && !is_ready(node))
-        };
-
-        for home in present.groups.iter().filter(is_absent) {
-            let mut saved = home.volumes.iter().filter_map(|one| saved_copy(catalog, present, one));
-            if saved.any(|volume| self.volumes.contains(&volume)) {
-                self.refusals.push(format!(
-                    "cannot restore {}: node {} is not ready: wait for it, or if it is lost, run {}",
-                    home.label(),
-                    home.node_name,
-                    remedy::replace_node(&home.node_name)
-                ));
-            }
-        }
-    }
-
-    fn into_plan(mut self, catalog: &VolumeCatalog, taken_at: i64) -> PlannedRestore {
-        let is_chosen = |volume: &SavedVolume| {
-            self.volumes.iter().any(|one| one.archive_id == volume.archive_id)
-        };
-        let source_of = |volume: &SavedVolume| {
-            let label = volume.project_path().map_or(&volume.name, |original| &original.path);
-            RestoreSource { label: label.clone(), taken_at, ..Default::default() }
-        };
-
-        let mut steps = Vec::new();
-        for mut group in catalog.groups.iter().cloned() {
-            group.volumes.retain(is_chosen);
-            if !group.volumes.is_empty() {
-                let sources = group.volumes.iter().map(source_of).collect();
-                steps.push(RestoreStep { group: Some(group), sources, ..Default::default() });
-            }
-        }
-
-        self.notices.push(
-            "This snapshot is from release 0.6, so the restore ends if this command does."
-                .to_owned(),
-        );
-        PlannedRestore {
-            steps,
-            notices: self.notices,
-            refusals: self.refusals,
-            at: taken_at,
-            now: times::now(),
-        }
-    }
-}
-
-fn is_ready(node: &Node) -> bool {
-    node.status.as_ref().is_some_and(|status| status.state() == State::Ready)
 }

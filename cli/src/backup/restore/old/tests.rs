@@ -1,11 +1,13 @@
 //! Which volumes of a snapshot of release 0.6 are restored.
 
 use protocol::{
-    swarm::PlaceUses,
-    wire::{NodeStatus, node_status::State},
+    swarm::{
+        PlaceUse, PlaceUses, RestoreSource, RestoreStep, RestoredServices, SavedGroup, SavedVolume,
+    },
+    wire::{Node, NodeStatus, ServiceSpec, node_status::State},
 };
 
-use super::*;
+use super::{choice::Choice, *};
 
 fn catalog() -> VolumeCatalog {
     let group = |node: &str, names: &[&str]| SavedGroup {
@@ -96,8 +98,26 @@ fn data_stays_on_a_node_that_is_not_ready() {
 fn advice_names_only_a_whole_backup() {
     let snapshot = |name: &str| OldSnapshot { file_name: name.into(), ..Default::default() };
 
-    assert_eq!(describe_newest(&[snapshot("db.sql")]), None);
-    assert!(describe_newest(&[snapshot(OLD_BACKUP_FILE)]).unwrap().contains("volume restore"));
+    let plan = PlannedRestore { lacks_snapshots: true, ..Default::default() };
+
+    assert_eq!(advise_on_newest(&[snapshot("db.sql")], &plan, None), None);
+    let advice = advise_on_newest(&[snapshot(OLD_BACKUP_FILE)], &plan, Some("ssh://d")).unwrap();
+    assert!(advice.contains("volume restore") && advice.contains("--context ssh://d"));
+}
+
+#[test]
+fn old_snapshot_is_named_if_it_is_newer_than_the_planned_data() {
+    let sources = vec![RestoreSource { taken_at: 20, ..Default::default() }];
+    let steps = vec![RestoreStep { sources, ..Default::default() }];
+    let plan = PlannedRestore { steps, ..Default::default() };
+    let advice = |taken_at| {
+        let snapshot =
+            OldSnapshot { file_name: OLD_BACKUP_FILE.into(), taken_at, ..Default::default() };
+        advise_on_newest(&[snapshot], &plan, None)
+    };
+
+    assert_eq!(advice(10), None);
+    assert!(advice(30).unwrap().contains("newer data"));
 }
 
 #[test]
@@ -114,15 +134,28 @@ fn lost_node_gets_the_data_that_it_has_now() {
     assert_eq!(choice.refusals.len(), 1);
 }
 
+fn member(name: &str) -> ServiceSpec {
+    let mut spec = ServiceSpec::default();
+    spec.annotations.get_or_insert_default().name = name.into();
+    spec.edit_facts(|facts| facts.group = "etcd".into());
+    spec
+}
+
 #[test]
-fn member_of_a_group_is_not_restored_while_another_has_data() {
-    let member = |name: &str| {
-        let mut spec = ServiceSpec::default();
-        spec.annotations.get_or_insert_default().name = name.into();
-        spec.edit_facts(|facts| facts.group = "etcd".into());
-        spec
+fn rebuild_restores_a_member_only_if_no_other_has_survived() {
+    let saved = catalog();
+    let members = [member("shop_db"), member("shop_web")];
+    let is_restored = |survivors| {
+        names(&of_all_lost_nodes(&saved, &saved, &members, survivors))
+            .contains(&"shop_pg".to_owned())
     };
 
+    assert!(is_restored(&[]));
+    assert!(!is_restored(&["n2"]));
+}
+
+#[test]
+fn member_of_a_group_is_not_restored_while_another_has_data() {
     let saved = catalog();
     let choice = of_lost_node(&saved, &saved, &[member("shop_db"), member("shop_web")], "n1");
 

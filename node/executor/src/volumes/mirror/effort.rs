@@ -43,7 +43,7 @@ impl Effort {
         self.is_cancelled.store(true, Ordering::Relaxed);
     }
 
-    /// Counts a step. Fails if nobody waits for the result any longer.
+    /// Counts a step. Fails if the caller no longer waits for the result.
     pub(super) fn advance(&self, bytes: u64) -> Result<(), Fault> {
         self.progress.add(bytes);
         if self.is_cancelled.load(Ordering::Relaxed) { Err(Fault::Cancelled) } else { Ok(()) }

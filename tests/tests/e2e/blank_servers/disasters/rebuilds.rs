@@ -83,6 +83,27 @@ fn unsaved_volume_of_the_restored_manager_can_be_given_up() {
 
 #[test]
 #[ignore = "long, and needs a Docker Engine: --include-ignored"]
+fn repeated_rebuild_still_misses_a_path_that_no_backup_has() {
+    const REBUILD: &str = "swarmctl cluster rebuild recovery.json root@d root@e --yes";
+    let mut site = Site::start(&["a", "b"], &["d", "e"]);
+    site.run("swarmctl node promote b");
+    site.await_nodes(&["a manager ready", "b manager ready"]);
+    let file = "services: {app: {IDLE, volumes: ['./pages:/pages', '/srv/media:/media']}}";
+    site.deploy_on("b", "wiki", "mkdir pages /srv/media", file);
+    site.init_backups();
+    ["a", "b"].into_iter().for_each(|server| site.power_off(server));
+
+    let first_refusal = site.refused(REBUILD);
+    eprintln!("{first_refusal}");
+    assert_has(&first_refusal, "not saved, so its service may start without data");
+
+    for refusal in [first_refusal, site.refused(REBUILD)] {
+        assert_has(&refusal, "no snapshot has /srv/media");
+    }
+}
+
+#[test]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn three_servers_are_rebuilt_with_https_and_data_although_the_command_is_killed() {
     const REBUILD: &str = "swarmctl cluster rebuild recovery.json root@d root@e root@f --use --yes";
     let mut site = Site::start(&["a", "b", "c"], &["d", "e", "f"]);

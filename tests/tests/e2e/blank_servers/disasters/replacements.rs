@@ -110,6 +110,7 @@ fn remaining_nodes_take_over_and_all_that_is_missing_is_named() {
     assert_has(&report, "`swarmctl restore --at TIME` goes back");
     assert_has(&report, "two managers remain");
     assert_has(&report, "b is replaced, but not all of its services run: service docs_app");
+    assert_has(&site.refused(&replace), "not all of its services run: service docs_app");
 
     site.await_nodes(&["a manager ready", "c manager ready"]);
     assert_eq!(site.in_task("wiki_app", "busybox cat /pages/home"), "text\n");

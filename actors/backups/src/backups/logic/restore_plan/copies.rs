@@ -72,6 +72,17 @@ impl Planner<'_> {
         let present = VolumeCatalog { uses: Some(uses), ..self.present_catalog() };
         let remaining = VolumeCatalog { uses: saved.uses, ..catalog_of(&choices) };
         self.add_steps(&choices, &remaining, &present);
+        self.label_as_copies(source);
+    }
+
+    /// Makes the steps name the data that they replace. With the saved names, they would seem to replace that of the `source`.
+    fn label_as_copies(&mut self, source: &str) {
+        for step in &mut self.plan.steps {
+            let volumes = step.group.iter().flat_map(|group| &group.volumes);
+            for (volume, from) in volumes.zip(&mut step.sources) {
+                from.label = format!("{} (from {source})", self.present.labels.of(volume));
+            }
+        }
     }
 }
 

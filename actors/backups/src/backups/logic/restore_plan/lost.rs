@@ -40,7 +40,8 @@ impl Planner<'_> {
         for group in &lost {
             match self.other_member(group, lost_node) {
                 Some(OtherMember::HasData(member)) => {
-                    self.plan.notices.push(describe_rejoin(group, &member))
+                    self.plan.notices.push(describe_rejoin(group, &member));
+                    self.plan.rejoining_volumes.extend(group.names());
                 }
                 // A user can go on despite the refusals in a plan, and would give this data up.
                 Some(OtherMember::IsAway { node_id }) => {
@@ -50,7 +51,7 @@ impl Planner<'_> {
                     .extend(group.volumes.iter().flat_map(|one| self.choose_lost(one, group))),
             }
         }
-        if self.history.is_empty() && !self.plan.refusals.is_empty() {
+        if self.history.is_empty() && self.plan.lacks_snapshots {
             return Err(no_snapshot(lost_node.map_or("the cluster", |id| self.view.node_name(id))));
         }
 
@@ -85,18 +86,31 @@ impl Planner<'_> {
         }
 
         if choices.is_empty() {
-            let mut items = self.view.all_states::<BackupSet>().flat_map(|set| set.items);
-            let omission = items.find(|item| item.key == key).map(|item| item.omission);
-
-            match omission.filter(|omission| !omission.is_empty()) {
-                Some(omission) => self.plan.notices.push(format!("no backup has {omission}")),
-                None => self
-                    .plan
-                    .refusals
-                    .push(format!("{} on {} has no snapshot", volume.name, home.node_name)),
-            }
+            self.note_missing_snapshot(volume, home);
         }
         choices
+    }
+
+    fn note_missing_snapshot(&mut self, volume: &SavedVolume, home: &SavedGroup) {
+        let key = data_key(volume);
+        let mut items = self.view.all_states::<BackupSet>().flat_map(|set| set.items);
+        if let Some(omitted) = items.find(|item| item.key == key && !item.omission.is_empty()) {
+            self.plan.notices.push(format!("no backup has {}", omitted.omission));
+            return;
+        }
+
+        self.plan.lacks_snapshots = true;
+        let text =
+            format!("{} on {} has no snapshot", self.present.labels.of(volume), home.node_name);
+
+        // A ready node may have the volume, and otherwise reports it as missing.
+        let node = self.view.node(&home.node_id.as_str().into());
+        let is_ready = node.is_some_and(|node| node.status.state() == State::Ready);
+        if is_ready && volume.project_path().is_none() {
+            self.plan.notices.push(text);
+        } else {
+            self.plan.refusals.push(text);
+        }
     }
 
     fn writers_of<'w>(&'w self, group: &SavedGroup) -> impl Iterator<Item = &'w Service> {

@@ -15,7 +15,9 @@ use protocol::{
 };
 
 use super::{
+    jobs,
     plan::BackupPlan,
+    records, refused,
     selection::{Choice, History},
 };
 
@@ -28,18 +30,21 @@ struct Planner<'p> {
     plan: PlannedRestore,
 }
 
-/// Plans a restore from the record alone.
+/// Plans a restore from the record alone. Fails if the plan differs from one that the user has confirmed.
 pub fn plan(
     view: &View,
     settings: &BackupSettings,
     request: &RestoreRequest,
 ) -> Result<PlannedRestore, Error> {
-    let at = if request.confirmed_at > 0 { request.confirmed_at } else { request.at };
+    let last_snapshot_number = match &request.confirmed {
+        Some(confirmed) => confirmed.last_snapshot_number,
+        None => records::last_snapshot_number(view),
+    };
     let mut planner = Planner {
         view,
         present: BackupPlan::of(view, settings),
-        history: History::until(view, at),
-        plan: PlannedRestore::default(),
+        history: History::until(view, request.at, last_snapshot_number),
+        plan: PlannedRestore { last_snapshot_number, ..Default::default() },
     };
 
     match request.scope.as_ref().ok_or_else(Error::incomplete)? {
@@ -55,9 +60,24 @@ pub fn plan(
             step.node_id.clone_from(successor);
         }
     }
-    let sources = plan.steps.iter().flat_map(|step| &step.sources);
-    plan.at = sources.map(|source| source.taken_at).max().unwrap_or(at);
+
+    if let Some(confirmed) = &request.confirmed {
+        check_is_confirmed(&plan, confirmed)?;
+    }
     Ok(plan)
+}
+
+/// While the user decides, a snapshot can expire, a node can fail, and a deployment can change the mounts.
+fn check_is_confirmed(plan: &PlannedRestore, confirmed: &PlannedRestore) -> Result<(), Error> {
+    if jobs::are_alike(&plan.steps, &confirmed.steps) {
+        return Ok(());
+    }
+
+    let new_refusal = plan.refusals.iter().find(|refusal| !confirmed.refusals.contains(refusal));
+    Err(refused(match new_refusal {
+        Some(refusal) => format!("nothing was restored: {refusal}"),
+        None => "nothing was restored, because the snapshots or the services have just changed: repeat the command".to_owned(),
+    }))
 }
 
 /// Whether a restore sets present data aside. Otherwise it keeps the data that has survived.

@@ -1,198 +1,44 @@
-//! `node replace`: gives the role, the labels, the data and the services of a dead server to others, and removes its node.
-//!
-//! The demotion and the removal erase what a repeated command has to know. So a label of the cluster keeps that, from the first
-//! change of the old node until the end of the command.
+//! The steps of `node replace` while the old node is in the cluster: the checks, the question, and the handover.
 
-use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
-use clap::Args;
 use protocol::{
     finding::{Finding, FindingCode},
     remedy,
     swarm::{HandoverPlan, LostData, PlannedRestore, RestoreRequest, restore_request::Scope},
     wire::{Node, NodeRole, NodeSpec},
 };
-use serde::{Deserialize, Serialize};
 use swarm_client::{
     Client, Error,
     object::node::{is_down, name},
-    ssh::SshDestination,
 };
 use tokio::time::{Instant, sleep};
 
-use super::{
-    add,
-    formation::{self, is_meant_to_manage, is_ready},
-    handover::{self, Inheritance},
-    server::Server,
-    surviving_context::SurvivingContext,
-};
+use super::old_node::OldNode;
 use crate::{
     accept::{self, AcceptedHarms},
     backup::{calls, restore::Restoration},
-    connection::Connection,
+    servers::{
+        formation::{self, is_ready},
+        handover::{self, Inheritance},
+        server::Server,
+        surviving_context::SurvivingContext,
+    },
     text,
 };
-
-/// The ID of the old node follows.
-const RECORD_LABEL: &str = "swarm.cluster.replacing.";
 
 /// How long the leader may take to find a silent node down, or to take the vote of a demoted one.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-const WITHOUT_LEADER: &str = "if more than half of the managers are lost, first run `swarmctl cluster init \
-     --force-new-cluster` on one that is left; if all are lost, use `swarmctl cluster rebuild`";
-
-#[derive(Args)]
-#[command(after_help = "Example:\n  swarmctl node replace server-2 root@192.0.2.9")]
-pub(crate) struct ReplaceNode {
-    /// ID or name of the node whose server is lost
-    node: String,
-    /// Server that takes its place, as for `node add`; it may be a node already [default: the leader selects remaining nodes]
-    #[arg(value_name = "SERVER")]
-    successor: Option<SshDestination>,
-    /// The .deb or .tar.gz file to install [default: the swarmd beside this swarmctl]
-    #[arg(long, value_name = "FILE", requires = "successor")]
-    package: Option<PathBuf>,
-    /// Do not ask: the old server is off, and its writes after the last snapshots may be lost
-    #[arg(short, long)]
-    yes: bool,
-    #[command(flatten)]
-    accepted: AcceptedHarms,
-}
-
-/// What the label of the cluster says about the old node.
-#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
-struct OldNode {
-    id: String,
-    name: String,
-    address: String,
-    was_manager: bool,
-}
-
-impl OldNode {
-    fn of(node: &Node) -> Self {
-        Self {
-            id: node.id.clone(),
-            name: name(node).to_owned(),
-            address: node.status.clone().unwrap_or_default().addr,
-            was_manager: is_meant_to_manage(node),
-        }
-    }
-
-    fn label_key(&self) -> String {
-        format!("{RECORD_LABEL}{}", self.id)
-    }
-}
-
 /// The checked replacement of a node that is still in the cluster.
-struct Replacement<'r> {
+pub(super) struct Replacement<'r> {
     old: &'r OldNode,
     labels: BTreeMap<String, String>,
-    plan: HandoverPlan,
+    pub(super) plan: HandoverPlan,
     restore: Option<Restoration>,
     /// The data that the restore does not bring back.
     abandoned: Vec<LostData>,
-}
-
-pub(crate) async fn run(flags: ReplaceNode, connection: &Connection) -> Result<(), Error> {
-    let (mut client, nodes) = connect(connection).await?;
-    let client = &mut client;
-    let old = find_old_node(client, &nodes, &flags.node).await?;
-
-    let mut successors = Server::describe_all(flags.successor.as_slice()).await?;
-    if let Some(server) = successors.first() {
-        check_successor(server, &old, &nodes)?;
-    }
-    let context = SurvivingContext::survey(connection, client).await?;
-
-    // An earlier command may have removed the node, whose services are then no longer known.
-    let mut services = None;
-    if nodes.iter().any(|node| node.id == old.id) {
-        let replacement =
-            Box::pin(Replacement::check(client, &old, &flags, &successors, &context)).await?;
-        let package = add::check_newcomers(flags.package.as_deref(), &successors)?;
-        replacement.confirm(successors.first(), flags.yes).await?;
-        services = Some(replacement.plan.services.clone());
-
-        Box::pin(add::join_newcomers(client, package, &mut successors)).await?;
-        Box::pin(replacement.execute(client, successors.first())).await?;
-    }
-
-    let nodes = formation::read_nodes(client).await?;
-    context.update(&nodes, &[&old.name, &old.address], flags.successor.as_ref())?;
-    text::findings::print_all(&remaining_steps(&old, &nodes));
-
-    let mut awaited = handover::active_services(client).await?;
-    awaited.retain(|service| services.as_ref().is_none_or(|names| names.contains(&service.name)));
-    let outcome = handover::await_services(client, &awaited).await;
-
-    formation::set_label(client, &old.label_key(), None).await?;
-    outcome.map_err(|error| {
-        Error::Failed(format!("{} is replaced, but not all of its services run: {error}", old.name))
-    })?;
-    text::print_line(format!("{} is replaced, and its services run.", old.name))
-}
-
-/// Connects to the cluster and lists its nodes, which needs a leader.
-async fn connect(connection: &Connection) -> Result<(Client, Vec<Node>), Error> {
-    let attempt = async {
-        let mut client = connection.open().await?;
-        let nodes = formation::read_nodes(&mut client).await?;
-        Ok((client, nodes))
-    };
-
-    attempt.await.map_err(|error| match error {
-        Error::Connection(_) | Error::Failed(_) => {
-            Error::Failed(format!("{error}; {WITHOUT_LEADER}"))
-        }
-        Error::Status(_) | Error::Usage(_) | Error::Output(_) => error,
-    })
-}
-
-async fn find_old_node(client: &mut Client, nodes: &[Node], named: &str) -> Result<OldNode, Error> {
-    let labels = formation::read_labels(client).await?;
-    let records = read_records(&labels);
-
-    match select_old_node(nodes, &records, named) {
-        Some(old) => Ok(old),
-        None => Ok(OldNode::of(&client.node(named).await?)),
-    }
-}
-
-fn read_records(labels: &BTreeMap<String, String>) -> Vec<OldNode> {
-    let ours = labels.iter().filter(|(key, _)| key.starts_with(RECORD_LABEL));
-
-    ours.filter_map(|(_, value)| serde_json::from_str(value).ok()).collect()
-}
-
-/// Returns the only silent node with a name, or else the one that an unfinished command has removed. Its successor may have
-/// the same name.
-fn select_old_node(nodes: &[Node], records: &[OldNode], named: &str) -> Option<OldNode> {
-    let is_named = |old: &OldNode| old.id == named || old.name == named;
-    let silent = nodes.iter().filter(|node| !is_ready(node)).map(OldNode::of);
-
-    match &Vec::from_iter(silent.filter(is_named))[..] {
-        [only] => Some(records.iter().find(|old| old.id == only.id).unwrap_or(only).clone()),
-        [] => {
-            let mut removed = records.iter().filter(|old| nodes.iter().all(|one| one.id != old.id));
-            removed.find(|old| is_named(old)).cloned()
-        }
-        [..] => None,
-    }
-}
-
-fn check_successor(server: &Server, old: &OldNode, nodes: &[Node]) -> Result<(), Error> {
-    match &server.node_id {
-        Some(id) if *id == old.id => Err(server.error(format!(
-            "it is the server of {}, which therefore is not lost: start swarmd there, and read \
-             `journalctl -u swarmd`",
-            old.name
-        ))),
-        Some(id) if nodes.iter().all(|node| node.id != *id) => Err(server.in_other_cluster()),
-        Some(_) | None => Ok(()),
-    }
 }
 
 /// Fails if a node is ready. `named` is its name or ID for the advice.
@@ -226,17 +72,18 @@ async fn poll_node(
 }
 
 impl<'r> Replacement<'r> {
-    /// Fails unless the node is lost, and its data can come back or is given up.
-    async fn check(
+    /// Fails unless the node is lost, and its data can come back or is given up. The user has `named` it so.
+    pub(super) async fn check(
         client: &mut Client,
         old: &'r OldNode,
-        flags: &ReplaceNode,
+        named: &str,
+        accepted: &AcceptedHarms,
         successors: &[Server],
         context: &SurvivingContext,
     ) -> Result<Self, Error> {
         // After an election, the state of every node is unknown for a moment.
         let node = poll_node(client, &old.id, |node| is_ready(node) || is_down(node)).await?;
-        check_is_lost(&node, &flags.node)?;
+        check_is_lost(&node, named)?;
 
         let plan = handover::plan(client, &old.id, successors.first()).await?;
         let by_ssh = context.destination_of(&old.id).map(ToString::to_string);
@@ -259,13 +106,13 @@ impl<'r> Replacement<'r> {
             if abandoned.is_empty() {
                 restore.check_refusals()?;
             }
-            restore.name_unused_old_snapshot(client).await;
+            restore.name_unused_old_snapshot(client, None).await;
             // They explain why the snapshots lack that data.
             text::findings::print_all(
-                &FindingCode::BackupIncomplete.for_each_of(&restore.take_refusals()),
+                &FindingCode::BackupIncomplete.for_each_of(&restore.give_up_refused_data()),
             );
         }
-        accept::check(&harms, &flags.accepted.codes)?;
+        accept::check(&harms, &accepted.codes)?;
         check_data_has_a_node(&plan, &abandoned)?;
 
         let labels = node.spec.unwrap_or_default().annotations.unwrap_or_default().labels;
@@ -273,7 +120,11 @@ impl<'r> Replacement<'r> {
     }
 
     /// Shows what happens, and asks the user.
-    async fn confirm(&self, successor: Option<&Server>, is_confirmed: bool) -> Result<(), Error> {
+    pub(super) async fn confirm(
+        &self,
+        successor: Option<&Server>,
+        is_confirmed: bool,
+    ) -> Result<(), Error> {
         let name = &self.old.name;
         let role = if self.old.was_manager { "manager" } else { "worker" };
         let labels =
@@ -302,7 +153,11 @@ impl<'r> Replacement<'r> {
         }
     }
 
-    async fn execute(self, client: &mut Client, successor: Option<&Server>) -> Result<(), Error> {
+    pub(super) async fn execute(
+        self,
+        client: &mut Client,
+        successor: Option<&Server>,
+    ) -> Result<(), Error> {
         let old = self.old;
 
         // The node may have returned during the question or the installation.
@@ -394,72 +249,11 @@ fn check_data_has_a_node(plan: &HandoverPlan, abandoned: &[LostData]) -> Result<
     }
 }
 
-/// Names what only the operator can do.
-fn remaining_steps(old: &OldNode, nodes: &[Node]) -> Vec<Finding> {
-    let mut findings = Vec::new();
-
-    let manager_count = nodes.iter().filter(|node| is_meant_to_manage(node)).count();
-    if old.was_manager && manager_count == 2 {
-        findings.push(FindingCode::QuorumAtRisk.general(formation::TWO_MANAGERS_REMAIN));
-    }
-
-    let has_address = |node: &Node| node.status.as_ref().is_some_and(|own| own.addr == old.address);
-    if !nodes.iter().any(has_address) {
-        let contexts =
-            if old.was_manager { ", and in the contexts of operators' keys" } else { "" };
-        findings.push(FindingCode::NodeChange.general(format!(
-            "replace the address of {} in your DNS records or your load balancer{contexts}",
-            old.name
-        )));
-    }
-    findings
-}
-
 #[cfg(test)]
 mod tests {
-    use protocol::{
-        swarm::{RestoreStep, SavedGroup, SavedVolume},
-        wire::{NodeDescription, NodeStatus, node_status::State},
-    };
+    use protocol::swarm::{RestoreStep, SavedGroup, SavedVolume};
 
     use super::*;
-
-    fn node(id: &str, hostname: &str, state: State) -> Node {
-        Node {
-            id: id.into(),
-            description: Some(NodeDescription { hostname: hostname.into(), ..Default::default() }),
-            status: Some(NodeStatus { state: state.into(), ..Default::default() }),
-            ..Default::default()
-        }
-    }
-
-    #[test]
-    fn name_means_the_old_node_and_not_its_namesake_at_each_step() {
-        let both = [node("new", "b", State::Ready), node("old", "b", State::Down)];
-        let records = [OldNode { was_manager: true, ..OldNode::of(&both[1]) }];
-
-        assert_eq!(select_old_node(&both, &[], "b"), Some(OldNode::of(&both[1])));
-        assert_eq!(select_old_node(&both, &records, "b").as_ref(), records.first());
-        assert_eq!(select_old_node(&both[..1], &records, "b").as_ref(), records.first());
-        assert_eq!(select_old_node(&both[..1], &[], "b"), None);
-    }
-
-    #[test]
-    fn two_silent_namesakes_are_not_told_apart() {
-        let nodes = [node("one", "b", State::Down), node("other", "b", State::Down)];
-
-        assert_eq!(select_old_node(&nodes, &[], "b"), None);
-        assert!(select_old_node(&nodes, &[], "other").is_some());
-    }
-
-    #[test]
-    fn damaged_record_is_ignored() {
-        for value in ["", "{", "[1]", r#"{"id": 1}"#] {
-            let labels = BTreeMap::from([(format!("{RECORD_LABEL}old"), value.to_owned())]);
-
-            assert_eq!(read_records(&labels), []);
-        }
-    }
 
     #[test]
     fn data_is_unsaved_unless_a_snapshot_or_its_group_has_it() {
