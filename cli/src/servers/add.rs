@@ -25,7 +25,7 @@ use super::{
     formation,
     package::Package,
     saved_context::SavedContext,
-    server::{Server, on_all},
+    server::{Installation, Server, on_all},
 };
 use crate::{
     connection::{Connection, Selection},
@@ -246,11 +246,20 @@ pub(super) async fn install_newcomers<'s>(
 ) -> Result<Vec<Newcomer<'s>>, Error> {
     let free = Vec::from_iter(servers.iter().filter(|server| server.node_id.is_none()));
 
-    let versions = on_all(free.iter().map(|server| server.stage(package))).await?;
-    on_all(free.into_iter().zip(versions).map(|(server, version)| install(server, version))).await
+    // `cluster rebuild` installs its servers before it has a cluster that they could join.
+    let blank = Vec::from_iter(free.iter().filter(|server| server.installation.get().is_none()));
+    let versions = on_all(blank.iter().map(|server| server.stage(package))).await?;
+    on_all(blank.into_iter().zip(versions).map(|(server, version)| install(server, version)))
+        .await?;
+
+    let newcomer = |server: &'s Server| {
+        let can_encrypt = server.installation.get().is_some_and(|found| found.can_encrypt);
+        Newcomer { server, can_encrypt }
+    };
+    Ok(free.into_iter().map(newcomer).collect())
 }
 
-async fn install(server: &Server, version: String) -> Result<Newcomer<'_>, Error> {
+async fn install(server: &Server, version: String) -> Result<(), Error> {
     server.install_requirements().await?;
 
     server.report(format!("installing {version}"));
@@ -264,7 +273,8 @@ async fn install(server: &Server, version: String) -> Result<Newcomer<'_>, Error
 
     let can_encrypt =
         report.lines().any(|line| line.split_whitespace().take(2).eq(["ok", "wireguard"]));
-    Ok(Newcomer { server, can_encrypt })
+    server.installation.get_or_init(|| Installation { can_encrypt });
+    Ok(())
 }
 
 /// Returns the problems in the output of `swarmd check`. Each has a line with its verdict, and one with its remedy.

@@ -5,6 +5,7 @@ use std::{
     fmt::Display,
     io,
     process::{Output, Stdio},
+    sync::OnceLock,
     time::Duration,
 };
 
@@ -27,11 +28,19 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// How many servers one command takes. Each opens several connections at once.
 const SERVERS_MAX: usize = 50;
 
+/// What the check of a newly installed server has found.
+#[derive(Clone, Copy)]
+pub(super) struct Installation {
+    pub(super) can_encrypt: bool,
+}
+
 /// A server as it was at the beginning of the command.
 pub(super) struct Server {
     pub(super) destination: SshDestination,
     /// The ID of its node, if it is in a cluster.
     pub(super) node_id: Option<String>,
+    /// It is set once this command has installed and checked the server.
+    pub(super) installation: OnceLock<Installation>,
     /// The lines of the step `describe`.
     facts: BTreeMap<String, String>,
 }
@@ -57,8 +66,12 @@ impl Server {
     }
 
     pub(super) async fn describe(destination: &SshDestination) -> Result<Self, Error> {
-        let mut server =
-            Self { destination: destination.clone(), node_id: None, facts: BTreeMap::new() };
+        let mut server = Self {
+            destination: destination.clone(),
+            node_id: None,
+            installation: OnceLock::new(),
+            facts: BTreeMap::new(),
+        };
 
         let lines = server.run(&["describe"]).await?;
         for (key, value) in lines.lines().filter_map(|line| line.split_once('=')) {

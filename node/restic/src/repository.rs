@@ -188,12 +188,12 @@ impl Repository {
     /// Fails unless the repository has each of these snapshots. It takes no lock.
     pub async fn check_snapshots(&self, ids: &[String]) -> Result<(), Error> {
         let present = self.snapshot_ids().await?;
-        if ids.iter().all(|id| present.contains(id)) {
-            return Ok(());
+        if present.is_empty() && !self.exists().await? {
+            return Err(Cause::NoRepository.into());
         }
 
-        let cause = if self.exists().await? { Cause::NoSnapshot } else { Cause::NoRepository };
-        Err(cause.into())
+        let has_all = ids.iter().all(|id| present.contains(id));
+        if has_all { Ok(()) } else { Err(Cause::NoSnapshot.into()) }
     }
 
     /// The IDs are the names of files. restic would first spend half a second on the key.

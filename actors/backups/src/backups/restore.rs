@@ -60,8 +60,14 @@ pub(super) async fn take_step(
 
     let progress = Arc::new(SnapshotProgress::default());
     let id = step.job.id.clone();
-    let record =
-        move |tx: &mut Transaction, activity| jobs::edit(tx, &id, |job| job.activity = activity);
+    let record = move |tx: &mut Transaction, activity| {
+        jobs::edit(tx, &id, |job| {
+            // The work goes on for a moment after it has recorded its outcome.
+            if job.steps[position].outcome() == Outcome::Pending {
+                job.activity = activity;
+            }
+        })
+    };
     let activity = format!("restoring {label}");
 
     match step.context.with_progress(&activity, &progress, record, step.restore(&progress)).await {

@@ -3,7 +3,7 @@
 mod old_node;
 mod replacement;
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use protocol::{
@@ -11,6 +11,7 @@ use protocol::{
     wire::Node,
 };
 use swarm_client::{Client, Error, ssh::SshDestination};
+use tokio::time::timeout;
 
 use self::{
     old_node::{OldNode, find_old_node},
@@ -24,6 +25,9 @@ use super::{
     surviving_context::SurvivingContext,
 };
 use crate::{accept::AcceptedHarms, connection::Connection, text};
+
+/// How long the command waits for a leader at its start.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 const WITHOUT_LEADER: &str = "if more than half of the managers are lost, first run `swarmctl cluster init \
      --force-new-cluster` on one that is left; if all are lost, use `swarmctl cluster rebuild`";
@@ -89,7 +93,11 @@ pub(crate) async fn run(flags: ReplaceNode, connection: &Connection) -> Result<(
 async fn connect(connection: &Connection) -> Result<(Client, Vec<Node>), Error> {
     let attempt = async {
         let mut client = connection.open().await?;
-        let nodes = formation::read_nodes(&mut client).await?;
+
+        // The usual retries would keep the remedy from the user for minutes.
+        let reading = timeout(ELECTION_TIMEOUT, formation::read_nodes(&mut client)).await;
+        let silence = |_| Error::Failed(format!("no leader has answered for {ELECTION_TIMEOUT:?}"));
+        let nodes = reading.map_err(silence)??;
         Ok((client, nodes))
     };
 

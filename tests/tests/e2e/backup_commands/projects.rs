@@ -153,3 +153,29 @@ fn restore_outlives_its_client_and_the_leader() {
     assert!(outcome.status.success(), "{outcome:?}");
     assert_eq!(scene.row("shop"), "saved");
 }
+
+#[test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+fn volume_stays_left_out_by_day_although_writers_are_only_stopped() {
+    let scene =
+        Scene { manager: &Daemon::start(), folder: &tempfile::tempdir().expect("a folder") };
+    scene.run(
+        r#"flags="--wait --mount source=data,target=$PWD/mount"
+        swarmctl service create --name old --sticky require $flags host sleep 7302
+        swarmctl service rm old
+        swarmctl service create --name new --mode global $flags host sleep 7302"#,
+    );
+    let item = || {
+        let sets = scene.listing("--all")["sets"].take();
+        let mut all = sets.as_array().into_iter().flatten().map(|set| set["items"][0].clone());
+        all.find(|item| item["label"] == "data").expect("the volume is listed")
+    };
+
+    scene.run(r#"swarmctl backup init --writers stop --interval 5s "$PWD/destination""#);
+    let by_hand = item();
+    let by_day = eventually("a further attempt", || {
+        Some(item()).filter(|later| *later != by_hand).ok_or_else(String::new)
+    });
+
+    assert_has(&by_day["omission"].to_string(), "only a global service uses it");
+}

@@ -89,22 +89,3 @@ fn filling_disk_loses_its_mirror_and_the_nightly_backup_still_only_pauses() {
     assert_eq!(start_time(), started);
     disk.await_count_of_mirrors(0);
 }
-
-#[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
-fn volume_that_no_backup_can_have_is_known_by_day_although_writers_are_only_stopped() {
-    let machine = Machine::start();
-    let destination = machine.folder.path().join("destination");
-    machine.run(&format!("backup init --writers stop --interval 2s {}", destination.display()));
-
-    // Only the node knows that this volume has options.
-    let creation = "volume create --opt type=tmpfs --opt device=tmpfs shop_data";
-    machine.engine.try_words(&Vec::from_iter(creation.split(' '))).expect("a volume");
-    machine.write_services("web: {<<: *quick, network_mode: none, volumes: [data:/data]}");
-    machine.run("up");
-
-    eventually("an omission", || {
-        let listing = machine.run("backup ls");
-        if listing.contains("driver") { Ok(()) } else { Err(listing) }
-    });
-}

@@ -150,11 +150,17 @@ fn updated(view: &View, listing: &BackupSet, now: i64) -> Option<BackupSet> {
         let known =
             stored.items.iter().find(|item| item.key == listed.key && item.first_seen_at > 0);
         match known {
-            Some(known) => BackupItem {
-                label: listed.label.clone(),
-                node_name: listed.node_name.clone(),
-                ..known.clone()
-            },
+            Some(known) => {
+                // The earlier node may have caused the failure, so the item is due at once.
+                let has_left_failure =
+                    known.node_name != listed.node_name && !known.failure.is_empty();
+                BackupItem {
+                    label: listed.label.clone(),
+                    node_name: listed.node_name.clone(),
+                    attempted_at: if has_left_failure { 0 } else { known.attempted_at },
+                    ..known.clone()
+                }
+            }
             None => BackupItem { first_seen_at: now, ..listed.clone() },
         }
     };

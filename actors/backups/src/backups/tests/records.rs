@@ -4,6 +4,7 @@ use protocol::backups::CLUSTER_REPOSITORY;
 
 use super::*;
 use crate::backups::logic::records::{Failure, expire, forget_some, snapshots_of};
+use crate::backups::logic::schedule::due_runs;
 
 const KEY: &str = "data/shop_data/";
 
@@ -167,4 +168,22 @@ fn new_snapshot_is_the_newest_after_an_interrupted_change_of_the_destination() {
     save_all(&mut tx, NOON + DAY);
 
     assert_eq!(snapshots_of(&tx, SHOP)[0].taken_at, NOON + DAY);
+}
+
+#[test]
+fn failed_data_is_tried_again_as_soon_as_it_is_on_another_node() {
+    let mut tx = saved_shop();
+    let now = NOON + HOUR;
+    record_attempt(&mut tx, SHOP, &failed_at(now, "node a is down")).unwrap();
+    let is_due = |tx: &Transaction| {
+        let runs = due_runs(tx, &BackupSettings::default(), &[].into(), &[].into(), now + 1);
+        runs.iter().any(|run| run.items.contains_key(KEY))
+    };
+    assert!(!is_due(&tx));
+
+    remove_shop(&mut tx);
+    add_service(&mut tx, "shop_db", "b", &["shop_data"]);
+    update_sets(&mut tx, now + 1);
+
+    assert!(is_due(&tx));
 }

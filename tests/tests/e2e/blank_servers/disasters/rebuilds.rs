@@ -88,17 +88,20 @@ fn repeated_rebuild_still_misses_a_path_that_no_backup_has() {
     let mut site = Site::start(&["a", "b"], &["d", "e"]);
     site.run("swarmctl node promote b");
     site.await_nodes(&["a manager ready", "b manager ready"]);
-    let file = "services: {app: {IDLE, volumes: ['./pages:/pages', '/srv/media:/media']}}";
-    site.deploy_on("b", "wiki", "mkdir pages /srv/media", file);
+    let films = "services: {app: {IDLE, volumes: ['/srv/media:/media']}}";
+    site.deploy_on("b", "films", "mkdir /srv/media", films);
+    site.deploy_on("b", "wiki", "mkdir pages", WIKI);
     site.init_backups();
     ["a", "b"].into_iter().for_each(|server| site.power_off(server));
 
     let first_refusal = site.refused(REBUILD);
     eprintln!("{first_refusal}");
     assert_has(&first_refusal, "not saved, so its service may start without data");
+    assert_has(&first_refusal, "./pages  b ");
+    assert_eq!(first_refusal.matches("root@e: uploading").count(), 1);
 
     for refusal in [first_refusal, site.refused(REBUILD)] {
-        assert_has(&refusal, "no snapshot has /srv/media");
+        assert_has(&refusal, "--accept volume-empty");
     }
 }
 

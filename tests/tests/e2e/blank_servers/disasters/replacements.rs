@@ -125,7 +125,10 @@ fn remaining_nodes_take_over_and_all_that_is_missing_is_named() {
 
     site.run("swarmctl --context ssh://root@a cluster init --force-new-cluster");
     site.await_down("c");
-    site.try_run("swarmctl node replace c --yes").unwrap_or_else(|report| report);
+
+    // The exit code depends on whether `c` had the service that lacks its path.
+    let report = site.try_run("swarmctl node replace c --yes --accept volume-empty");
+    assert_has(&report.unwrap_or_else(|report| report), "c is replaced");
     site.await_nodes(&["a manager ready"]);
     assert_eq!(site.in_task("wiki_app", "busybox cat /pages/home"), "text\n");
 }

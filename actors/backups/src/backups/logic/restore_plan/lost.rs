@@ -80,8 +80,11 @@ impl Planner<'_> {
         let key = data_key(volume);
         let mut choices = self.history.last_of(&key, |_| true);
         for choice in &mut choices {
-            choice.group.node_id.clone_from(&home.node_id);
-            choice.group.node_name.clone_from(&home.node_name);
+            // Only the snapshot still has the name of a removed node.
+            if choice.group.node_id != home.node_id {
+                choice.group.node_id.clone_from(&home.node_id);
+                choice.group.node_name.clone_from(&home.node_name);
+            }
             choice.volume.users.clone_from(&volume.users);
         }
 
