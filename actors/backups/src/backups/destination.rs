@@ -76,7 +76,8 @@ impl BackupContext {
         let keys = settings.keys.clone().unwrap_or_default();
         let outdated = |cause: String| {
             refused(format!(
-                "the copy of the destination is not complete ({cause}): update it, and repeat the command"
+                "cannot use the copy of the destination: {cause}; if it is not complete, update it, and \
+                 repeat the command"
             ))
         };
 

@@ -1,8 +1,12 @@
 //! Restores the data of a rebuilt cluster, and settles what no snapshot has.
 
+use std::path::Path;
+
 use protocol::{
     finding::FindingCode,
-    swarm::{BindVolumeRequest, CopyFault, LocalVolume, RestoreRequest, restore_request::Scope},
+    swarm::{
+        BindVolumeRequest, CopyFault, LocalVolume, LostData, RestoreRequest, restore_request::Scope,
+    },
 };
 use swarm_client::{Client, Error};
 
@@ -43,8 +47,8 @@ pub(super) async fn bring_back(
         return Ok(());
     }
     Err(Error::Failed(format!(
-        "{}. To finish the rebuild, restore that data by hand and repeat this command, or repeat it \
-         with --accept volume-empty",
+        "{}. To finish the rebuild, restore such a volume by hand, and repeat this command. To go on \
+         without it, or after you have copied a folder to its new node, add --accept volume-empty",
         causes.join("; ")
     )))
 }
@@ -114,7 +118,8 @@ fn is_unsaved(volume: &LocalVolume, rejoining: &[String]) -> bool {
     volume.standing == CopyFault::Missing.adjective() && !rejoining.contains(&volume.name)
 }
 
-/// Moves the remaining pins of a lost node. Names its data that has not come back, and releases that if the user `gives_up` on it.
+/// Names the data of a lost node that has not come back, and releases that if the user `gives_up` on it. Moves the remaining
+/// pins of the node, unless a path is missing.
 async fn settle_lost_node(
     client: &mut Client,
     node: &LostNode<'_>,
@@ -123,9 +128,11 @@ async fn settle_lost_node(
     let mut unsaved = handover::plan(client, &node.saved.id, None).await?.data;
     unsaved.retain(|data| !data.is_replicated);
 
-    // Only its pin tells a repeated command that a service has lost a path.
-    if gives_up || unsaved.is_empty() {
-        handover::move_services(client, &node.saved.id, node.successor, &unsaved).await?;
+    // Only the pin of its service tells a repeated command that a path is missing, so all pins of the node stay until then.
+    let lacks_path = unsaved.iter().any(|data| Path::new(&data.name).is_absolute());
+    if gives_up || !lacks_path {
+        let abandoned: &[LostData] = if gives_up { &unsaved } else { &[] };
+        handover::move_services(client, &node.saved.id, node.successor, abandoned).await?;
     }
 
     let describe = |data| handover::describe_unsaved(data, &node.saved.hostname).message;

@@ -225,7 +225,7 @@ fn with_keys(view: &View, keys: &BackupKeys, standing: BackupStanding) -> Result
 /// Returns the group of the newest snapshot of each item.
 fn last_saved_groups(view: &View) -> Vec<SavedGroup> {
     let mut snapshots = Vec::from_iter(view.all_states::<BackupSnapshot>());
-    snapshots.sort_by_key(|snapshot| snapshot.taken_at);
+    snapshots.sort_by_key(|snapshot| snapshot.number);
 
     let mut newest = BTreeMap::new();
     for snapshot in &snapshots {

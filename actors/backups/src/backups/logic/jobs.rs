@@ -50,7 +50,8 @@ fn names_of(step: &RestoreStep) -> Vec<String> {
     step.group.as_ref().map(SavedGroup::names).unwrap_or_default()
 }
 
-/// Whether each of the `steps` is among the `others`, with the same snapshots and the same places.
+/// Whether each of the `steps` is among the `others`, with the same snapshots and the same volumes. Their nodes do not
+/// count, because a successor joins only after the user has confirmed the plan.
 fn are_among(steps: &[RestoreStep], others: &[RestoreStep]) -> bool {
     steps.iter().all(|step| {
         others
@@ -59,7 +60,7 @@ fn are_among(steps: &[RestoreStep], others: &[RestoreStep]) -> bool {
     })
 }
 
-/// Whether two lists of steps restore the same snapshots into the same places.
+/// Whether two lists of steps restore the same snapshots into the same volumes.
 pub fn are_alike(first: &[RestoreStep], second: &[RestoreStep]) -> bool {
     first.len() == second.len() && are_among(first, second)
 }
@@ -71,8 +72,11 @@ pub fn find_open(view: &View, steps: &[RestoreStep]) -> Option<RestoreJob> {
 
 /// Fails if the node whose data a job takes elsewhere is ready again. That node has newer data.
 pub fn check_node_is_lost(view: &View, job: &RestoreJob) -> Result<(), Error> {
-    let lost = view.node(&job.lost_node_id.as_str().into());
+    if job.lost_node_id.is_empty() {
+        return Ok(());
+    }
 
+    let lost = view.node(&job.lost_node_id.as_str().into());
     if lost.is_some_and(|node| node.status.state() == State::Ready) {
         let name = view.node_name(&job.lost_node_id);
         return Err(refused(format!("node {name} has returned, and keeps that data")));

@@ -27,6 +27,9 @@ const STATE_DELAY_MAX: i64 = 5 * MINUTE;
 /// The delay after the cleaning of a repository has failed.
 const CLEANING_RETRY_DELAY: i64 = HOUR;
 
+/// How often a repository is cleaned while its list of expired snapshots is full.
+const BACKLOG_CLEANING_INTERVAL: i64 = HOUR;
+
 /// How much a backup may disturb.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Occasion {
@@ -188,7 +191,7 @@ impl Moment {
         let is_nightly_turn =
             !self.is_tonight(set.cleaned_at) && self.has_passed(set.cleaned_at, DAY / 2);
         let has_backlog = set.expired_ids.len() >= EXPIRED_MAX
-            && self.has_passed(set.cleaned_at, CLEANING_RETRY_DELAY);
+            && self.has_passed(set.cleaned_at, BACKLOG_CLEANING_INTERVAL);
 
         set.has_repository
             && (is_nightly_turn || has_backlog)

@@ -109,16 +109,21 @@ pub(super) fn of_lost_node<'c>(
     choice
 }
 
-/// Chooses all data, apart from that of members which rejoin their groups on the nodes with the IDs of the `survivors`.
+/// Chooses all data, apart from that of members which rejoin their groups. The nodes with the `ready` IDs run.
 pub(super) fn of_all_lost_nodes<'c>(
     catalog: &'c VolumeCatalog,
     present: &VolumeCatalog,
     specs: &[ServiceSpec],
-    survivors: &[&str],
+    ready: &[&str],
 ) -> Choice<'c> {
     let mut choice = Choice { volumes: catalog.volumes().collect(), ..Default::default() };
 
-    for data in rejoining_data(present, specs, |data| !survivors.contains(&data.node_id.as_str())) {
+    // A new node has only what an interrupted rebuild has restored there.
+    let has_survived = |data: &SavedGroup| {
+        let is_old_node = catalog.groups.iter().any(|saved| saved.node_id == data.node_id);
+        is_old_node && ready.contains(&data.node_id.as_str())
+    };
+    for data in rejoining_data(present, specs, |data| !has_survived(data)) {
         choice.note_rejoin(data);
 
         let saved = data.volumes.iter().filter_map(|volume| saved_copy(catalog, present, volume));

@@ -72,11 +72,12 @@ impl OldRestore {
                 let present = restore::present_catalog(client).await?;
                 let nodes = client.until_answered(async |client| client.all_nodes().await).await?;
 
+                let ready_nodes = nodes.iter().filter(|node| is_ready(node));
+                let mut ready = Vec::from_iter(ready_nodes.map(|node| node.id.as_str()));
+
                 // The restored manager is ready, and has lost its data all the same.
-                let survivors =
-                    nodes.iter().filter(|node| is_ready(node) && node.id != client.node_id);
-                let survivors = Vec::from_iter(survivors.map(|node| node.id.as_str()));
-                of_all_lost_nodes(&catalog, &present, &specs, &survivors)
+                ready.retain(|id| *id != client.node_id);
+                of_all_lost_nodes(&catalog, &present, &specs, &ready)
             }
         };
         if choice.volumes.is_empty() && choice.notices.is_empty() {
@@ -95,7 +96,7 @@ impl OldRestore {
         let mut errors = Vec::from_iter(self.plan.refusals.iter().cloned().map(Error::Failed));
 
         if !self.plan.steps.is_empty() {
-            let selection = self.selection(request);
+            let selection = selection_of(&self.plan, request);
             // The question may have taken long.
             client.reopen().await?;
             errors.extend(
@@ -106,30 +107,29 @@ impl OldRestore {
         }
         Error::combined(errors)
     }
+}
 
-    fn selection(&self, request: &RestoreRequest) -> VolumeSelection {
-        let mut selection = VolumeSelection::default();
+/// Returns the flags of `volume restore` that carry out a plan.
+fn selection_of(plan: &PlannedRestore, request: &RestoreRequest) -> VolumeSelection {
+    let mut selection = VolumeSelection::default();
 
-        for group in self.plan.steps.iter().filter_map(|step| step.group.as_ref()) {
-            let home = match &request.scope {
-                Some(Scope::LostNodeId(lost)) => lost,
-                Some(Scope::Services(_) | Scope::AllLostData(_)) | None => &group.node_id,
-            };
-            if let Some(successor) = request.successors.get(home) {
-                selection.node.push(format!("{}={successor}", group.node_id));
-            }
-
-            // Without names, all data that has survived is kept.
-            if !matches!(request.scope, Some(Scope::AllLostData(_))) {
-                selection.replace = true;
-                selection.volumes.extend(group.names());
-                selection
-                    .archive_ids
-                    .extend(group.volumes.iter().map(|one| one.archive_id.clone()));
-            }
+    for group in plan.steps.iter().filter_map(|step| step.group.as_ref()) {
+        let home = match &request.scope {
+            Some(Scope::LostNodeId(lost)) => lost,
+            Some(Scope::Services(_) | Scope::AllLostData(_)) | None => &group.node_id,
+        };
+        if let Some(successor) = request.successors.get(home) {
+            selection.node.push(format!("{}={successor}", group.node_id));
         }
-        selection
+        selection.archive_ids.extend(group.volumes.iter().map(|one| one.archive_id.clone()));
+
+        // Without names, all data that has survived is kept.
+        if !matches!(request.scope, Some(Scope::AllLostData(_))) {
+            selection.replace = true;
+            selection.volumes.extend(group.names());
+        }
     }
+    selection
 }
 
 /// Names the newest snapshot with the commands that restore single volumes from it, unless a plan has all data, and newer data.

@@ -141,17 +141,31 @@ fn member(name: &str) -> ServiceSpec {
     spec
 }
 
+/// Whether a rebuild restores the member on `n1`, if the other member is on a node with this ID now.
+fn is_member_restored(other_node: &str, ready: &[&str]) -> bool {
+    let mut saved = catalog();
+    for volume in saved.groups.iter_mut().flat_map(|group| &mut group.volumes) {
+        volume.archive_id.clone_from(&volume.name);
+    }
+    let mut present = saved.clone();
+    present.groups[1].node_id = other_node.into();
+
+    let members = [member("shop_db"), member("shop_web")];
+    let plan = of_all_lost_nodes(&saved, &present, &members, ready).into_plan(&saved, 1);
+    let request = RestoreRequest { scope: Some(Scope::AllLostData(true)), ..Default::default() };
+
+    selection_of(&plan, &request).archive_ids.contains(&"shop_pg".to_owned())
+}
+
 #[test]
 fn rebuild_restores_a_member_only_if_no_other_has_survived() {
-    let saved = catalog();
-    let members = [member("shop_db"), member("shop_web")];
-    let is_restored = |survivors| {
-        names(&of_all_lost_nodes(&saved, &saved, &members, survivors))
-            .contains(&"shop_pg".to_owned())
-    };
+    assert!(is_member_restored("n2", &[]));
+    assert!(!is_member_restored("n2", &["n2"]));
+}
 
-    assert!(is_restored(&[]));
-    assert!(!is_restored(&["n2"]));
+#[test]
+fn member_that_an_interrupted_rebuild_has_restored_is_no_survivor() {
+    assert!(is_member_restored("new", &["new"]));
 }
 
 #[test]
