@@ -71,6 +71,24 @@ fn nightly_backups_of_the_last_release_go_on_after_the_upgrade() {
     rebuild_from_kept_files(&machines);
 }
 
+#[test]
+#[ignore = "needs a Docker Engine and SWARM_TEST_RELEASED: --include-ignored"]
+fn lost_cluster_of_the_last_release_is_rebuilt_from_its_nightly_backup() {
+    let mut machines = Machines::start(Version::Released);
+    set_up_with_the_release(&machines);
+    machines.run(RUN_SCRIPT);
+    ["a", "b"].into_iter().for_each(|server| machines.power_off(server));
+
+    machines.boot(&["d", "e"]);
+    machines.run("ssh root@e hostname b");
+    machines.install_on_laptop(Version::UnderTest);
+    machines.run(WRITE_RECOVERY_FILE);
+    eprintln!("{}", machines.run("swarmctl cluster rebuild ../recovery.json root@d root@e --yes"));
+
+    await_row(&machines, "row of 0.6");
+    machines.run("swarmctl backup take-over --yes; swarmctl backup run");
+}
+
 fn set_up_with_the_release(machines: &Machines) {
     machines.run("swarmctl node add --use root@a root@b");
     machines.write_project(PROJECT);
