@@ -17,7 +17,7 @@ use protocol::{
 use super::{paths, unsaved};
 use crate::local_volumes::logic::{
     generations,
-    group::{Reach, VolumeGroup},
+    group::{MountIndex, Reach, VolumeGroup},
 };
 
 const ABSENT_NODE: &str = "the node is down or removed";
@@ -47,6 +47,8 @@ pub(crate) fn plan(view: &View, written: &[ProjectPath]) -> VolumeCatalog {
 pub(super) fn all_groups(view: &View, written: &[ProjectPath]) -> Vec<SavedGroup> {
     let mut groups = Vec::new();
     let mut planned = BTreeSet::new();
+    let index = MountIndex::of(view);
+    let nodes_with_paths = BTreeSet::from_iter(written.iter().map(|path| &path.node_id));
 
     let of_volumes = bound_copies(view).map(|(volume, node)| (volume.to_owned(), node));
     let of_paths = written.iter().map(|path| (path.name(), path.node_id.clone()));
@@ -55,7 +57,8 @@ pub(super) fn all_groups(view: &View, written: &[ProjectPath]) -> Vec<SavedGroup
             continue;
         }
 
-        let mut group = group_around(view, &first, &node, written);
+        let reach = if nodes_with_paths.contains(&node) { Reach::Data } else { Reach::Volumes };
+        let mut group = group_around(&index, &first, &node, reach);
         group.volumes.retain(|volume| planned.insert((volume.name.clone(), node.clone())));
         groups.push(group);
     }
@@ -91,17 +94,14 @@ fn is_present(view: &View, node: &str) -> bool {
     view.node(&node.into()).is_some_and(|node| node.status.state() != State::Down)
 }
 
-fn group_around(view: &View, first: &str, node: &str, written: &[ProjectPath]) -> SavedGroup {
-    let on_node = Vec::from_iter(written.iter().filter(|path| path.node_id == node));
-    let reach = if on_node.is_empty() { Reach::Volumes } else { Reach::Data };
-
+fn group_around(index: &MountIndex<'_>, first: &str, node: &str, reach: Reach) -> SavedGroup {
     // A group that is too large to stop can still be read volume by volume.
-    let group = VolumeGroup::reaching(view, first, node, reach);
+    let group = VolumeGroup::reaching_in(index, first, node, reach);
     let names = group.map_or_else(|_| vec![first.to_owned()], |group| group.volumes);
 
     let planned = |name: String| {
-        let path = on_node.iter().find(|path| path.name() == name);
-        let copy = path.map(|&path| LocalVolume {
+        let path = index.path(&name, node).filter(|path| path.is_written && reach == Reach::Data);
+        let copy = path.map(|path| LocalVolume {
             project_path: Some(path.clone().into()),
             ..Default::default()
         });
@@ -109,7 +109,7 @@ fn group_around(view: &View, first: &str, node: &str, written: &[ProjectPath]) -
     };
     SavedGroup {
         node_id: node.to_owned(),
-        node_name: view.node_name(node).to_owned(),
+        node_name: index.view.node_name(node).to_owned(),
         volumes: names.into_iter().map(planned).collect(),
         with_project_paths: reach == Reach::Data,
         ..Default::default()

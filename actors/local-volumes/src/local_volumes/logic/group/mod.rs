@@ -6,6 +6,7 @@
 //! several nodes; new users go to the *main* copy, which the binding `MAIN` names. A *hold* keeps the tasks of a volume
 //! from starting during a transfer, which is a move or an export.
 
+mod index;
 mod reach;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -38,7 +39,7 @@ use rand::Rng;
 use super::{generations, has_data_on, is_held, refused};
 use crate::control::Error;
 
-pub(crate) use self::reach::Reach;
+pub(crate) use self::{index::MountIndex, reach::Reach};
 
 /// How many former nodes a record names.
 const FORMER_MAX: usize = 16;
@@ -72,22 +73,10 @@ impl VolumeGroup {
     /// Returns a group with just this volume, and the users of its copy on `node`. The other volumes of these users
     /// are left out, which suits commands that concern one copy, such as `volume rm` and `volume release`.
     pub(crate) fn single(view: &View, volume: &str, node: &str) -> Self {
-        // A user whose first task still waits has no binding yet, so the services are searched too.
-        let first_slots = view
-            .services()
-            .filter_map(|service| VolumeUser::in_slot(view, service, 1))
-            .filter(|user| user.mounts(volume) && uses_copy_on(view, volume, user, node));
+        let mut group = Self::empty(node, Reach::Volumes);
 
-        let users = users_on(view, volume, node).chain(first_slots);
-        Self {
-            node: node.to_owned(),
-            volumes: vec![volume.to_owned()],
-            paths: Vec::new(),
-            pinned: Vec::new(),
-            reach: Reach::Volumes,
-            spares_stopped_containers: false,
-            users: users.map(|user| (user.name.clone(), user)).collect(),
-        }
+        group.add_volume(&MountIndex::of(view), volume);
+        group
     }
 
     /// Returns the group for a transfer that only reads. A container that an operator has stopped then keeps its task,

@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use actors_placement::bindings::{
     VolumeUser,
     pinned::{PinnedService, services_pinned_to},
-    project_paths,
 };
 use actors_state::store::View;
 use protocol::swarm::ProjectPath;
 
-use super::{Error, VolumeGroup, refused, uses_copy_on};
+use super::{Error, MountIndex, VolumeGroup, refused, uses_copy_on};
 
 /// The most volumes, and the most users, of a group. One transaction changes all of them.
 const GROUP_MAX: usize = 100;
@@ -40,26 +39,37 @@ impl VolumeGroup {
         node: &str,
         reach: Reach,
     ) -> Result<Self, Error> {
+        Self::reaching_in(&MountIndex::of(view), name, node, reach)
+    }
+
+    /// The same for a caller that searches many groups.
+    pub(crate) fn reaching_in(
+        index: &MountIndex<'_>,
+        name: &str,
+        node: &str,
+        reach: Reach,
+    ) -> Result<Self, Error> {
+        let view = index.view;
         let mut group = Self::empty(node, reach);
         let mut other_pinned = Vec::new();
-        let mut paths = Vec::new();
+        let mut path = None;
         if reach > Reach::Volumes {
-            other_pinned = services_pinned_to(view, node);
-            paths = project_paths::all(view);
+            other_pinned.extend(index.pinned_to(node));
+            path = index.path(name, node);
         }
 
-        match paths.into_iter().find(|path| path.node_id == node && path.name() == name) {
-            Some(path) if group.takes(&path) => group.add_path(path),
-            Some(_) | None => group.add_volume(view, name),
+        match path {
+            Some(path) if group.takes(path) => group.add_path(path.clone()),
+            Some(_) | None => group.add_volume(index, name),
         }
 
         while group.volumes.len().max(group.users.len()).max(group.pinned.len()) <= GROUP_MAX {
             if let Some(missing) = group.missing_volume(view).map(str::to_owned) {
-                group.add_volume(view, &missing);
+                group.add_volume(index, &missing);
             } else if let Some(position) =
                 other_pinned.iter().position(|pinned| group.needs(view, pinned))
             {
-                group.add_pinned(view, other_pinned.remove(position));
+                group.add_pinned(view, other_pinned.remove(position).clone());
             } else {
                 return Ok(group);
             }
@@ -83,8 +93,9 @@ impl VolumeGroup {
     /// Returns the same group with the specs and the users that another view has.
     pub(crate) fn as_in(&self, view: &View) -> Self {
         let mut group = Self::empty(&self.node, self.reach);
+        let index = MountIndex::of(view);
         for name in &self.volumes {
-            group.add_volume(view, name);
+            group.add_volume(&index, name);
         }
 
         for pinned in &self.pinned {
@@ -95,7 +106,7 @@ impl VolumeGroup {
         group
     }
 
-    fn empty(node: &str, reach: Reach) -> Self {
+    pub(super) fn empty(node: &str, reach: Reach) -> Self {
         Self {
             node: node.to_owned(),
             volumes: Vec::new(),
@@ -125,9 +136,9 @@ impl VolumeGroup {
         self.reach == Reach::Project && is_of_project && pinned.obstacle_to_move(view).is_none()
     }
 
-    fn add_volume(&mut self, view: &View, name: &str) {
+    pub(super) fn add_volume(&mut self, index: &MountIndex<'_>, name: &str) {
         self.volumes.push(name.to_owned());
-        self.users.append(&mut Self::single(view, name, &self.node).users);
+        self.users.append(&mut index.users(name, &self.node));
     }
 
     fn add_path(&mut self, path: ProjectPath) {
