@@ -96,7 +96,7 @@ pub(crate) enum Command {
     /// Manage tasks
     #[command(subcommand, arg_required_else_help = true)]
     Task(task::Command),
-    /// Show the processor time, memory and restarts of tasks
+    /// List the processes of the project, or the usage and restarts of the cluster's tasks
     Top(top::Command),
     /// Serve the dashboard on this machine
     Ui(ui::Command),

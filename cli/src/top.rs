@@ -22,21 +22,42 @@ use crate::{
 pub(crate) struct Command {
     /// Show only the tasks of this service
     service: Option<String>,
-    /// List the processes of the Compose project instead; -p and -f imply this
+    /// List the processes of the Compose project instead; the default in its folder, and with -p or -f
     #[arg(long, conflicts_with_all = ["node", "sort", "limit", "format"])]
     processes: bool,
     /// Show only the tasks on this node
     #[arg(long)]
     node: Option<String>,
-    /// Column by which tasks are sorted
-    #[arg(long, value_enum, default_value = "cpu")]
-    sort: SortColumn,
-    /// Maximum number of tasks
-    #[arg(long, default_value_t = 50, value_parser = value_parser!(u32).range(1..=i64::from(TASKS_MAX)))]
-    limit: u32,
-    /// Output format
-    #[arg(long, value_enum, default_value = "table")]
-    format: Format,
+    /// Column by which tasks are sorted [default: cpu]
+    #[arg(long, value_enum)]
+    sort: Option<SortColumn>,
+    /// Maximum number of tasks [default: 50]
+    #[arg(long, value_parser = value_parser!(u32).range(1..=i64::from(TASKS_MAX)))]
+    limit: Option<u32>,
+    /// Output format [default: table]
+    #[arg(long, value_enum)]
+    format: Option<Format>,
+}
+
+const DEFAULT_LIMIT: u32 = 50;
+
+impl Command {
+    /// Whether the user means the processes of a project, as `docker compose top` lists them.
+    fn lists_processes(&self, files: &ProjectFiles) -> Result<bool, Error> {
+        let asks_for_usage = self.node.is_some()
+            || self.sort.is_some()
+            || self.limit.is_some()
+            || self.format.is_some();
+        let names_project = *files != ProjectFiles::default();
+
+        if asks_for_usage && names_project {
+            return Err(Error::usage(
+                "--node, --sort, --limit and --format are for the tasks of the whole cluster: use `swarmctl stats` for \
+                 those of a project",
+            ));
+        }
+        Ok(!asks_for_usage && (self.processes || names_project || files.selected_name()?.is_some()))
+    }
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -52,13 +73,14 @@ pub(crate) async fn run(
     files: &ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
-    if command.processes || *files != ProjectFiles::default() {
+    if command.lists_processes(files)? {
         return list_processes(command.service.as_slice(), files, connection).await;
     }
 
     let mut client = connection.open().await?;
-    let mut request = GetUsageRequest { limit: command.limit, ..Default::default() };
-    request.set_order(match command.sort {
+    let limit = command.limit.unwrap_or(DEFAULT_LIMIT);
+    let mut request = GetUsageRequest { limit, ..Default::default() };
+    request.set_order(match command.sort.unwrap_or(SortColumn::Cpu) {
         SortColumn::Cpu => Order::Cpu,
         SortColumn::Memory => Order::Memory,
         SortColumn::Restarts => Order::Restarts,
@@ -76,14 +98,14 @@ pub(crate) async fn run(
     } else {
         Vec::new()
     };
-    traffic.truncate(command.limit as usize);
+    traffic.truncate(limit as usize);
 
     let usage = client.usage.get_usage(request).await;
     let usage =
         usage.map_err(|status| Error::of_call("measurements of tasks", status))?.into_inner();
     text::findings::print_all(&FindingCode::CheckIncomplete.for_each_of(&usage.warnings));
 
-    match command.format {
+    match command.format.unwrap_or(Format::Table) {
         Format::Json => json::print(&json::ours("GetUsageResponse", &usage)),
         Format::Table | Format::Template(_) => {
             let mut page = page(&client, &usage);

@@ -35,6 +35,7 @@ const FILES: &[&str] = &[
     "swarm/v1/image_volumes.proto",
     "swarm/v1/images.proto",
     "swarm/v1/ingress.proto",
+    "swarm/v1/kept_logs.proto",
     "swarm/v1/local_manager.proto",
     "swarm/v1/local_node.proto",
     "swarm/v1/networks.proto",

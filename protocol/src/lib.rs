@@ -33,6 +33,7 @@ pub mod id;
 pub mod image;
 pub mod image_volume;
 pub mod injected_bugs;
+mod kept_logs;
 pub mod local_volume;
 pub mod objects;
 pub mod only_try;

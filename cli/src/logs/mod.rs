@@ -14,11 +14,13 @@ use clap::Args;
 use prost_types::Timestamp;
 use protocol::{
     finding::FindingCode,
+    swarm::KeptLogSelector,
     wire::{GetTaskRequest, LogMessage, LogSelector, LogSubscriptionOptions},
 };
 use swarm_client::{
     Client, Error,
     logs::{LogReader, subject},
+    object::service::name,
 };
 use tokio::time::sleep;
 
@@ -48,7 +50,7 @@ pub(crate) struct LogFlags {
     /// Print log lines without task names
     #[arg(long, visible_alias = "no-log-prefix")]
     raw: bool,
-    /// Show lines since a time (2026-11-23T01:35:14Z) or an age (10m)
+    /// Show lines since a time (2026-11-23T01:35:14Z) or an age (10m), also those of removed containers
     #[arg(long, value_parser = since)]
     since: Option<Timestamp>,
     /// Show lines before a time or an age
@@ -66,6 +68,11 @@ impl LogFlags {
     /// Sets `--tail` if a word is a value of that flag, and returns whether it is.
     pub(crate) fn set_tail(&mut self, word: &str) -> bool {
         tail(word).map(|count| self.tail = count).is_ok()
+    }
+
+    /// Whether the user names a time, and so also means the tasks that have been removed since.
+    pub(crate) fn has_time(&self) -> bool {
+        self.since.is_some() || self.until.is_some()
     }
 
     fn shows(&self, line: &LogMessage) -> bool {
@@ -116,11 +123,55 @@ pub(crate) async fn of_services(
     services: &[String],
     flags: &LogFlags,
 ) -> Result<(), Error> {
-    let mut service_ids = Vec::new();
-    for name in services {
-        service_ids.push(client.service(name).await?.id);
+    let mut selector = LogSelector::default();
+    let mut service_names = Vec::new();
+    let mut absence = None;
+
+    for given in services {
+        match client.service(given).await {
+            Ok(service) => {
+                service_names.push(name(&service).to_owned());
+                selector.service_ids.push(service.id);
+            }
+            // The nodes may still have the logs of a removed service.
+            Err(unknown @ Error::Usage(_)) if flags.has_time() => {
+                service_names.push(given.clone());
+                absence = Some(unknown);
+                if services.len() > 1 {
+                    text::report_line(format!(
+                        "service {given} does not exist: only its kept logs are shown"
+                    ));
+                }
+            }
+            Err(error) => return Err(error),
+        }
     }
-    print(client, LogSelector { service_ids, ..LogSelector::default() }, flags).await.map(drop)
+    if flags.has_time() {
+        selector.kept = Some(KeptLogSelector { service_names, ..Default::default() });
+    }
+
+    of_selection_or(absence, client, selector, flags).await
+}
+
+/// Shows logs whose services may be gone. If the nodes know nothing of them either, it fails with the error of their `absence`.
+pub(crate) async fn of_selection_or(
+    absence: Option<Error>,
+    client: &mut Client,
+    selector: LogSelector,
+    flags: &LogFlags,
+) -> Result<(), Error> {
+    let summary = print(client, selector, flags).await?;
+
+    absence.filter(|_| summary.bytes == 0 && !summary.has_gaps).map_or(Ok(()), Err)
+}
+
+/// Shows the logs that a selector names.
+pub(crate) async fn of_selection(
+    client: &mut Client,
+    selector: LogSelector,
+    flags: &LogFlags,
+) -> Result<(), Error> {
+    print(client, selector, flags).await.map(drop)
 }
 
 /// Shows the logs of tasks, given their IDs.

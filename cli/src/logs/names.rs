@@ -29,7 +29,11 @@ impl OriginNames {
         let (nodes, has_task_ids) = (&mut self.nodes, self.has_task_ids);
         let request = async {
             nodes.request(client, [&*context.node_id]).await;
-            let task = match task_name(client, id).await {
+            let name = match context.removed_task_name.as_str() {
+                "" => task_name(client, id).await,
+                removed => client.resolve.then(|| removed.to_owned()),
+            };
+            let task = match name {
                 Some(name) if has_task_ids => format!("{name}.{id}"),
                 Some(name) => name,
                 None => id.clone(),

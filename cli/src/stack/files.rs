@@ -158,9 +158,7 @@ impl ProjectFiles {
             return Ok(name.clone());
         }
         let Some(project) = self.outline()? else {
-            if let Ok(name) = env::var("COMPOSE_PROJECT_NAME")
-                && !name.is_empty()
-            {
+            if let Some(name) = name_in_environment() {
                 return Ok(name);
             }
 
@@ -174,7 +172,9 @@ impl ProjectFiles {
 
     /// Returns the name of the project, for a command that also works outside of one.
     pub(crate) fn selected_name(&self) -> Result<Option<String>, Error> {
-        let has_project = self.has_project_name() || !matches!(self.outline(), Ok(None));
+        let has_project = self.has_project_name()
+            || name_in_environment().is_some()
+            || !matches!(self.outline(), Ok(None));
 
         has_project.then(|| self.project_name()).transpose()
     }
@@ -311,6 +311,10 @@ pub(super) fn file_findings(stack: &Stack) -> Vec<Finding> {
     };
 
     texts.iter().map(|text| FindingCode::ComposeFile.general(text)).collect()
+}
+
+fn name_in_environment() -> Option<String> {
+    env::var("COMPOSE_PROJECT_NAME").ok().filter(|name| !name.is_empty())
 }
 
 #[cfg(test)]

@@ -34,6 +34,7 @@ use std::collections::BTreeMap;
 
 use clap::{Subcommand, builder::NonEmptyStringValueParser};
 use compose::NAMESPACE_LABEL;
+use protocol::{swarm::KeptLogSelector, wire::LogSelector};
 use serde_json::json;
 use swarm_client::{Client, Error};
 
@@ -154,11 +155,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Rollback { stack, to, acceptance, manner } => {
             revisions::roll_back(&mut client.await?, &stack, to, &acceptance, manner).await
         }
-        Command::Logs { stack, flags } => {
-            let mut client = client.await?;
-            let ids = objects::service_ids(&mut client, &stack).await?;
-            logs::of_services(&mut client, &ids, &flags).await
-        }
+        Command::Logs { stack, flags } => print_logs(&mut client.await?, stack, &flags).await,
         Command::Ls { format } => ls(&mut client.await?, format).await,
         Command::Ps { stack, options } => {
             let mut client = client.await?;
@@ -180,6 +177,28 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             service::ls(&mut client, &listing, filters).await
         }
     }
+}
+
+/// With a time, the stack may be gone: its nodes still have its logs.
+async fn print_logs(client: &mut Client, stack: String, flags: &LogFlags) -> Result<(), Error> {
+    if !flags.has_time() {
+        let service_ids = objects::service_ids(client, &stack).await?;
+        return logs::of_selection(
+            client,
+            LogSelector { service_ids, ..Default::default() },
+            flags,
+        )
+        .await;
+    }
+
+    let services = objects::services(client, &stack).await?;
+    let absence = services.is_empty().then(|| objects::empty_stack(&stack));
+    let selector = LogSelector {
+        service_ids: services.into_iter().map(|service| service.id).collect(),
+        kept: Some(KeptLogSelector { project: stack, ..Default::default() }),
+        ..Default::default()
+    };
+    logs::of_selection_or(absence, client, selector, flags).await
 }
 
 async fn ls(client: &mut Client, format: Format) -> Result<(), Error> {

@@ -76,11 +76,13 @@ pub(super) async fn service_ids(client: &mut Client, stack: &str) -> Result<Vec<
     let ids: Vec<_> =
         services(client, stack).await?.into_iter().map(|service| service.id).collect();
     if ids.is_empty() {
-        return Err(Error::Failed(format!(
-            "nothing found in stack {stack}: `swarmctl stack ls` lists stacks"
-        )));
+        return Err(empty_stack(stack));
     }
     Ok(ids)
+}
+
+pub(super) fn empty_stack(stack: &str) -> Error {
+    Error::Failed(format!("nothing found in stack {stack}: `swarmctl stack ls` lists stacks"))
 }
 
 /// Returns the networks that have all of these labels, by their names.

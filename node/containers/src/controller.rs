@@ -3,9 +3,10 @@
 use std::{rc::Rc, time::Duration};
 
 use actors_agent::agent::traits::{
-    Controller, ExecStreams, ExecutorError, LogLine, LogOptions, StreamCopy,
+    Controller, ExecStreams, ExecutorError, FinalOutput, LogLine, LogOptions, StreamCopy,
 };
 use futures_util::{future::LocalBoxFuture, stream::LocalBoxStream};
+use prost_types::Timestamp;
 use protocol::{
     swarm::{ExecStart, TerminalSize, container_exit::Cause},
     wire,
@@ -121,6 +122,16 @@ impl Controller for DockerController {
 
     fn logs(&self, options: LogOptions) -> LocalBoxStream<'static, Result<LogLine, ExecutorError>> {
         self.0.logs(options)
+    }
+
+    fn log_loss(&self) -> LocalBoxFuture<'static, Option<Timestamp>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.log_loss().await })
+    }
+
+    fn final_output(&self) -> LocalBoxFuture<'static, Option<FinalOutput>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.final_output().await })
     }
 
     fn exec(

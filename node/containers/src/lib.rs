@@ -163,6 +163,8 @@ struct NodeEngine {
     attached: AttachedContainers,
     /// The tasks that have a controller and are not being removed.
     tasks: RefCell<BTreeSet<String>>,
+    /// Those of them whose logs are copied, after which they are removed.
+    closing_tasks: RefCell<BTreeSet<String>>,
     /// Those of them that have ended, each with the ID of its container if this daemon has seen one.
     ended_tasks: RefCell<BTreeMap<String, Option<String>>>,
     pauses: PauseRecord,
@@ -209,6 +211,7 @@ impl DockerExecutor {
             config,
             attached: AttachedContainers::default(),
             tasks: RefCell::default(),
+            closing_tasks: RefCell::default(),
             ended_tasks: RefCell::default(),
             report: EngineReport::default(),
             described: RefCell::default(),
@@ -369,6 +372,7 @@ impl NodeEngine {
     /// API.
     fn forget(&self, task_id: &str) {
         self.tasks.borrow_mut().remove(task_id);
+        self.closing_tasks.borrow_mut().remove(task_id);
         self.ended_tasks.borrow_mut().remove(task_id);
         self.networks.release(task_id);
         self.config.api.networks.send_modify(|by_task| drop(by_task.remove(task_id)));

@@ -108,6 +108,17 @@ impl Takeovers {
         Ownership { since, until }
     }
 
+    /// Returns the tasks that have had the container of a task before it. Those that are forgotten are missing, apart from the
+    /// creator.
+    pub(super) fn predecessors(&self, task_id: &str) -> Vec<String> {
+        let by_task = self.by_task.borrow();
+        let Some(own) = by_task.get(task_id) else { return Vec::new() };
+
+        let is_earlier = |other: &Takeover| other.creator == own.creator && other.at < own.at;
+        let takers = by_task.iter().filter(|(_, other)| is_earlier(other)).map(|(id, _)| id);
+        takers.chain([&own.creator]).cloned().collect()
+    }
+
     /// Whether a task has taken a container over, and has yet to start it.
     pub(super) fn awaits_start(&self, task_id: &str, container: &ObservedContainer) -> bool {
         let by_task = self.by_task.borrow();

@@ -27,6 +27,8 @@ pub(crate) const IMAGES: &str = "images";
 pub(crate) const WORKER: &str = "worker";
 pub const TASKS: &str = "worker/processes";
 pub const CONTAINERS: &str = "worker/containers";
+/// The output of removed tasks.
+pub(crate) const KEPT_LOGS: &str = "worker/kept-logs";
 /// The copies of volumes from which backups are made.
 pub(crate) const MIRRORS: &str = "worker/mirrors";
 /// The cache and the temporary files of restic.

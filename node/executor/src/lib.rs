@@ -4,6 +4,7 @@
 mod cluster_volumes;
 mod description;
 mod disks;
+mod kept_logs;
 mod memory;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ use self::docker::EngineObstacle;
 
 pub use cluster_volumes::ClusterVolumes;
 pub use disks::watch_disks;
+pub use kept_logs::KeptLogs;
 pub use memory::watch_memory;
 pub use node_containers::{self as docker, ExecutorKind};
 pub use node_processes as process;

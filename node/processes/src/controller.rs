@@ -3,9 +3,10 @@
 use std::{future::ready, rc::Rc};
 
 use actors_agent::agent::traits::{
-    Controller, ExecStreams, ExecutorError, LogLine, LogOptions, StreamCopy,
+    Controller, ExecStreams, ExecutorError, FinalOutput, LogLine, LogOptions, StreamCopy,
 };
-use futures_util::{future::LocalBoxFuture, stream::LocalBoxStream};
+use futures_util::{StreamExt, TryStreamExt, future::LocalBoxFuture, stream::LocalBoxStream};
+use prost_types::Timestamp;
 use protocol::{
     swarm::{ExecStart, TerminalSize},
     wire,
@@ -128,6 +129,22 @@ impl Controller for ProcessController {
 
     fn logs(&self, options: LogOptions) -> LocalBoxStream<'static, Result<LogLine, ExecutorError>> {
         self.logs.read(options)
+    }
+
+    fn log_loss(&self) -> LocalBoxFuture<'static, Option<Timestamp>> {
+        self.logs.loss()
+    }
+
+    fn final_output(&self) -> LocalBoxFuture<'static, Option<FinalOutput>> {
+        let stopping = self.shutdown();
+        let loss = self.logs.loss();
+        let lines = self.logs.read(LogOptions::everything()).map_err(|error| error.to_string());
+
+        Box::pin(async move {
+            // The removal tries again, and reports the error.
+            stopping.await.ok();
+            Some(FinalOutput { lost_until: loss.await, lines: lines.boxed_local() })
+        })
     }
 
     fn exec(

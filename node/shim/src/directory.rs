@@ -18,6 +18,7 @@ use super::{
 
 const STARTING: &str = "starting";
 const OUTPUT: &str = "output";
+const DELETED_OUTPUT: &str = "output.deleted";
 const TROUBLE: &str = "trouble";
 const SWEPT: &str = "swept";
 const INTERRUPTED: &str = "interrupted";
@@ -219,7 +220,17 @@ impl TaskDirectory {
 
     /// Deletes the output of the task. Files that cannot be deleted are removed with the task.
     pub fn delete_output(&self) {
+        if let Some(ended) = self.output_size().ended {
+            File::create(self.path.join(DELETED_OUTPUT))
+                .and_then(|mark| mark.set_modified(ended))
+                .ok();
+        }
         fs::remove_dir_all(self.output()).ok();
+    }
+
+    /// Returns the time of the last output, if `delete_output` has deleted any.
+    pub fn deleted_output_end(&self) -> Option<SystemTime> {
+        fs::metadata(self.path.join(DELETED_OUTPUT)).ok()?.modified().ok()
     }
 
     /// Opens the file for the errors of the shim.

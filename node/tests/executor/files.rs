@@ -44,4 +44,5 @@ async fn output_of_ended_tasks_is_bounded_for_each_service() {
     adopted.service_id = "web".to_owned();
     let adopted = world.resolve(&adopted).expect("it can run here");
     assert_eq!(end(&adopted).await, Ok(()), "its records stay");
+    assert!(adopted.log_loss().await.is_some(), "`logs` can say that its lines are gone");
 }

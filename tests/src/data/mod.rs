@@ -201,6 +201,7 @@ impl DataWorld {
             ingress: Some(Default::default()),
             networks: node.networks.clone(),
             vitals: None,
+            logs: None,
         };
         node.agent = Some(Worker::with_parts(
             &self.cluster,

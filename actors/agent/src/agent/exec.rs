@@ -183,6 +183,7 @@ async fn pass_inputs(
                 | Input::GetUsage(_)
                 | Input::GetProxy(_)
                 | Input::GetVitals(_)
+                | Input::DiscardLogs(_)
                 | Input::MarkCopy(_)
                 | Input::CompareFolder(_)
                 | Input::FindObjects(_)

@@ -12,6 +12,7 @@ mod copy_check;
 mod database;
 mod exec;
 mod heartbeats;
+mod log_archive;
 mod logic;
 mod logs;
 mod networks;
@@ -120,11 +121,12 @@ pub fn start(
     dependencies: AgentDependencies,
     environment: Environment,
 ) -> AgentHandle {
+    let controllers = TaskControllers::with_archive(dependencies.facilities.logs.clone());
     let shared = Rc::new(AgentContext {
         dependencies,
         payloads: Payloads::default(),
         volumes: AssignedVolumes::default(),
-        controllers: TaskControllers::default(),
+        controllers,
         usage: Rc::default(),
         disk_error: watch::Sender::default(),
         environment,

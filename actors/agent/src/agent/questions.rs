@@ -101,6 +101,10 @@ async fn answer(
             output.send(Output::Vitals(vitals(node.facilities).await).into()).await.ok();
             Ok(())
         }
+        Input::DiscardLogs(request) => match &node.facilities.logs {
+            Some(archive) => archive.discard(request).await.map_err(StorageError),
+            None => Ok(()),
+        },
         Input::Start(_)
         | Input::Stdin(_)
         | Input::Resize(_)

@@ -16,7 +16,7 @@ use protocol::{
         ExecInput, ExecOffer, ExecOutput, ExecStart, HttpTable, NetworkReport, NetworkUpdate,
         NodeVitals, ProxyStatus, RouteUpdate, TerminalSize, container_exit::Cause,
     },
-    wire::{self, LogStream},
+    wire,
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -27,6 +27,7 @@ use crate::published_ports::{callers::RelayCallers, table::RouteTable};
 
 pub use super::{
     database::{DatabaseChange, DatabaseError, StoredTask, TaskDatabase},
+    log_archive::{FinalOutput, KeptOutput, LogArchive, LogLine, LogOptions},
     networks::{NetworkChannels, WantedNetworks},
     payloads::Payloads,
     usage::{MeteredTask, UsageReading},
@@ -245,6 +246,8 @@ pub struct NodeFacilities {
     pub storage: Option<Rc<dyn NodeStorage>>,
     /// What it knows about its own health.
     pub vitals: Option<Rc<dyn VitalSigns>>,
+    /// Where it keeps the output of removed tasks.
+    pub logs: Option<Rc<dyn LogArchive>>,
 }
 
 /// Measures what a node knows about its own health, apart from its proxy.
@@ -342,6 +345,18 @@ pub trait Controller: 'static {
         Box::pin(stream::empty())
     }
 
+    /// Returns the time up to which the log may have lost lines, as by its rotation. Like `logs`, it can be called during any
+    /// operation.
+    fn log_loss(&self) -> LocalBoxFuture<'static, Option<Timestamp>> {
+        Box::pin(ready(None))
+    }
+
+    /// Stops the task as `remove` would, and returns the output that `remove` deletes. `None` if it deletes none, or if that
+    /// output must not be kept.
+    fn final_output(&self) -> LocalBoxFuture<'static, Option<FinalOutput>> {
+        Box::pin(ready(None))
+    }
+
     /// Runs a command in the running task. Returns its exit code after all its output. Dropping the
     /// future kills the command. Like `logs`, it can be called during any operation.
     fn exec(
@@ -386,49 +401,6 @@ pub enum ExecControl {
     Resize(TerminalSize),
     /// The number of a signal.
     Signal(i32),
-}
-
-/// Which lines of a task's output are wanted.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct LogOptions {
-    /// Whether standard output is wanted.
-    pub stdout: bool,
-    /// Whether standard error is wanted.
-    pub stderr: bool,
-    /// Whether the stream continues until the task has ended. It then also waits for the start.
-    pub follow: bool,
-    /// How many of the last lines are wanted. `None` means all.
-    pub tail: Option<u64>,
-    /// The time of the first wanted line.
-    pub since: Option<Timestamp>,
-}
-
-impl LogOptions {
-    /// Whether a line is from before the wanted time.
-    pub fn is_too_old(&self, time: Timestamp) -> bool {
-        let order = |time: Timestamp| (time.seconds, time.nanos);
-        self.since.is_some_and(|since| order(time) < order(since))
-    }
-
-    /// Whether lines of a stream are wanted.
-    pub fn includes(&self, stream: LogStream) -> bool {
-        match stream {
-            LogStream::Stdout => self.stdout,
-            LogStream::Stderr => self.stderr,
-            LogStream::Unknown => false,
-        }
-    }
-}
-
-/// A line of a task's output, or a part of a long one.
-#[derive(Clone, Debug, PartialEq)]
-pub struct LogLine {
-    /// When the task wrote the line.
-    pub time: Timestamp,
-    /// The stream of the line.
-    pub stream: LogStream,
-    /// The content, with the line break if the line is complete.
-    pub data: Bytes,
 }
 
 /// Why an operation on a task failed. The text becomes the `err` of the task's status.

@@ -11,10 +11,14 @@ use actors_sessions::{
 use actors_state::store::{Store, TransactError, Transaction};
 use project_plan::{Cluster, Fault};
 use protocol::{
+    finding::{Finding, FindingCode},
     id::NodeId,
     swarm::{
-        CommandStep, ExecStart, ProjectCommand, RemoveLocalVolumeRequest, StopManner, VolumeCopy,
-        command_step::RemovedKind, exec_start::Operation,
+        CommandStep, DiscardLogsRequest, ExecStart, ProjectCommand, RemoveLocalVolumeRequest,
+        StopManner, VolumeCopy,
+        command_step::{Action, RemovedKind},
+        exec_start::Operation,
+        project_command::State,
     },
     wire::Task,
 };
@@ -80,7 +84,31 @@ impl LeaderCluster {
         } else {
             project_plan::execute(&mut command, self).await?;
         }
+
+        if command.discards_logs && command.state() == State::Completed {
+            command.findings.extend(self.discard_logs().await);
+        }
         self.store_progress(command).await
+    }
+
+    /// Deletes the kept logs of the project. Returns a warning if some nodes may still have them.
+    async fn discard_logs(&self) -> Option<Finding> {
+        let removal = Some(Action::Remove(RemovedKind::Service.into()));
+        let removed = self.command.steps().filter(|step| step.action == removal);
+        let request = DiscardLogsRequest {
+            project: self.command.project.clone(),
+            service_ids: removed.map(|step| step.id.clone()).collect(),
+        };
+
+        let view = self.store.view();
+        let remaining = self.broker.node_calls().discard_logs(&view, request).await;
+        let first = view.node_name(remaining.first()?.as_str());
+        let others = if remaining.len() > 1 { " and other nodes" } else { "" };
+
+        Some(FindingCode::CheckIncomplete.general(format!(
+            "old logs of the project may remain on {first}{others} for seven days: to delete them, repeat \
+             this command when all nodes are ready"
+        )))
     }
 
     async fn store_progress(&self, command: ProjectCommand) -> Result<(), Interruption> {

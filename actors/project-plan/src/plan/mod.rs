@@ -12,7 +12,9 @@ mod start;
 mod stop;
 mod volumes;
 
-use protocol::swarm::{CommandRequest, ProjectCommand, StopManner, command_request::Verb};
+use protocol::swarm::{
+    CommandRequest, ProjectCommand, StopManner, command_request::Verb, remove_verb::Scope,
+};
 use rollout::object::{node::check_operations, task::has_started};
 
 use self::context::PlanContext;
@@ -36,10 +38,18 @@ pub fn plan(request: &CommandRequest, project: &DeployedProject) -> Result<Proje
         stages,
         findings: context.findings,
         manner: request.manner.filter(|manner| *manner != StopManner::default()),
+        discards_logs: removes_everything(request),
         ..Default::default()
     };
     check_manner(&command, project)?;
     Ok(command)
+}
+
+/// Whether a request is `down -v` for a whole project.
+fn removes_everything(request: &CommandRequest) -> bool {
+    let Some(Verb::Remove(removal)) = &request.verb else { return false };
+
+    removal.deletes_volumes && removal.scope() == Scope::WholeProject
 }
 
 /// Whether the plan of a request needs the volumes of all nodes.

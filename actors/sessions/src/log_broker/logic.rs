@@ -56,8 +56,8 @@ impl Selection {
     pub(super) fn new(request: wire::SubscribeLogsRequest) -> Result<Self, Error> {
         let bytes = request.encoded_len();
         let selector = request.selector.ok_or(Error::NoSelector)?;
-        let wire::LogSelector { service_ids, node_ids, task_ids } = &selector;
-        if service_ids.is_empty() && node_ids.is_empty() && task_ids.is_empty() {
+        let wire::LogSelector { service_ids, node_ids, task_ids, kept } = &selector;
+        if service_ids.is_empty() && node_ids.is_empty() && task_ids.is_empty() && kept.is_none() {
             return Err(Error::EmptySelector);
         }
         if bytes > REQUEST_BYTES_MAX {
@@ -80,7 +80,7 @@ impl Selection {
 
     /// Finds the selected nodes, and those of the selected tasks.
     pub(super) fn nodes(&self, view: &View) -> SelectedNodes {
-        let wire::LogSelector { service_ids, node_ids, task_ids } = &self.selector;
+        let wire::LogSelector { service_ids, node_ids, task_ids, kept } = &self.selector;
         let by_id = task_ids.iter().filter_map(|id| view.task(&id.as_str().into()));
         let of_services =
             service_ids.iter().flat_map(|id| view.tasks_of_service(&id.as_str().into()));
@@ -88,6 +88,11 @@ impl Selection {
         let of_services =
             of_services.filter(|task| self.follows() || task.status.state >= TaskState::STARTING);
         let mut nodes: BTreeSet<_> = node_ids.iter().map(|id| NodeId::from(id.as_str())).collect();
+        // Only the nodes know which of them have had a removed task.
+        if kept.is_some() {
+            nodes.extend(view.nodes().filter(|node| node.keeps_logs()).map(|node| node.id.clone()));
+        }
+
         let mut unscheduled = BTreeSet::new();
         for task in by_id.chain(of_services) {
             if task.node_id.is_empty() {

@@ -18,6 +18,11 @@ impl ViewerFilter {
     pub(super) fn apply(&mut self, message: &mut SubscribeLogsMessage, view: &View) {
         let mut has_hidden_run = false;
         message.messages.retain(|line| {
+            // A node keeps no output of an attached run.
+            if line.context.as_ref().is_some_and(|context| !context.removed_task_name.is_empty()) {
+                return true;
+            }
+
             let Some(container) = container_of(line, view) else { return false };
             let is_attached = container.run_streams().is_some();
             has_hidden_run |= is_attached;
@@ -57,6 +62,17 @@ mod tests {
     fn line_of(task_id: &str) -> LogMessage {
         let context = LogContext { task_id: task_id.to_owned(), ..Default::default() };
         LogMessage { context: Some(context), ..Default::default() }
+    }
+
+    #[test]
+    fn kept_line_is_shown_although_its_service_is_gone() {
+        let mut line = line_of("removed");
+        line.context.get_or_insert_default().removed_task_name = "web.1".into();
+        let mut message = SubscribeLogsMessage { messages: vec![line], warnings: Vec::new() };
+
+        ViewerFilter::default().apply(&mut message, &View::default());
+
+        assert_eq!(message.messages.len(), 1);
     }
 
     #[test]

@@ -6,6 +6,7 @@
 mod error;
 mod fan_out;
 mod images;
+mod kept_logs;
 mod local_volumes;
 mod objects;
 mod proxies;

@@ -6,11 +6,12 @@ use bytes::Bytes;
 use protocol::{
     exec::QUESTIONS_MAX,
     swarm::{
-        ArchivePart, CompareFolderRequest, ExecStart, FolderComparison, FolderOriginal,
-        GetUsageRequest, GetVitalsRequest, ListHttpRoutesRequest, ListLocalVolumesRequest,
-        LocalVolume, MarkCopyRequest, NodeObjects, NodeUsage, NodeVitals, PauseReport, ProxyStatus,
-        RemoveLocalVolumeRequest, SnapshotOrder, SnapshotReport, SnapshotSource, VolumeTransfer,
-        exec_input::Input, exec_output::Output, volume_transfer::Action,
+        ArchivePart, CompareFolderRequest, DiscardLogsRequest, ExecStart, FolderComparison,
+        FolderOriginal, GetUsageRequest, GetVitalsRequest, ListHttpRoutesRequest,
+        ListLocalVolumesRequest, LocalVolume, MarkCopyRequest, NodeObjects, NodeUsage, NodeVitals,
+        PauseReport, ProxyStatus, RemoveLocalVolumeRequest, SnapshotOrder, SnapshotReport,
+        SnapshotSource, VolumeTransfer, exec_input::Input, exec_output::Output,
+        volume_transfer::Action,
     },
 };
 
@@ -89,6 +90,18 @@ impl NodeRequest for RemoveLocalVolumeRequest {
 
     fn encode(self) -> Input {
         Input::RemoveVolume(self)
+    }
+
+    fn decode(_: Output) -> Option<Infallible> {
+        None
+    }
+}
+
+impl NodeRequest for DiscardLogsRequest {
+    type Response = Infallible;
+
+    fn encode(self) -> Input {
+        Input::DiscardLogs(self)
     }
 
     fn decode(_: Output) -> Option<Infallible> {

@@ -1,9 +1,6 @@
-//! `ls`, `images`, `volumes`, `stats` and `port`: what projects have in the cluster.
+//! `ls`, `images`, `volumes` and `port`: what projects have in the cluster.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use compose::NAMESPACE_LABEL;
@@ -11,20 +8,17 @@ use protocol::{
     finding::FindingCode,
     image::ImageReference,
     remedy,
-    swarm::GetUsageRequest,
-    usage::TASKS_MAX,
     wire::{PortConfig, Service},
 };
 use rollout::{compare::named_image, health::is_active};
 use serde_json::Value;
 use swarm_client::{
-    Client, Error,
+    Error,
     object::{
         service::name,
         task::{image, is_running},
     },
 };
-use tokio::time::sleep;
 
 use super::{ServiceKeys, data_notes, exec::running_task, target::DeployedProject};
 use crate::{
@@ -37,17 +31,14 @@ use crate::{
     },
     task::published_ports,
     text::{
-        self, Page, human,
+        self, Page,
         table::{Layout, Table},
     },
 };
 
-/// How often `stats` prints its table.
-const STATS_INTERVAL: Duration = Duration::from_secs(2);
-
 /// How a list is printed.
 #[derive(Args)]
-struct ListFormat {
+pub(super) struct ListFormat {
     /// Print only the first column
     #[arg(short, long)]
     quiet: bool,
@@ -57,7 +48,7 @@ struct ListFormat {
 
 impl ListFormat {
     /// Prints rows. The names of the columns are also the fields of JSON and of templates.
-    fn print<const N: usize>(
+    pub(super) fn print<const N: usize>(
         &self,
         columns: [&str; N],
         rows: &[[impl Clone + Into<Value>; N]],
@@ -222,54 +213,6 @@ pub(super) async fn volumes(
         text::findings::print_all(&notes);
     }
     Ok(())
-}
-
-/// `swarmctl stats`.
-#[derive(Args)]
-pub(crate) struct ShowUsage {
-    #[command(flatten)]
-    list: ListOfServices,
-    /// Print the table once
-    #[arg(long)]
-    no_stream: bool,
-}
-
-pub(super) async fn stats(
-    flags: ShowUsage,
-    files: ProjectFiles,
-    connection: &Connection,
-) -> Result<(), Error> {
-    let mut project = DeployedProject::open(&files, connection).await?;
-    loop {
-        let mut rows = Vec::new();
-        for service_id in project.service_ids(&flags.list.services.keys)? {
-            rows.extend(usage_rows(&mut project.client, service_id).await?);
-        }
-        flags.list.format.print(["Name", "Node", "CPUPerc", "MemUsage"], &rows)?;
-
-        // The empty line also shows whether the output still has a reader.
-        if flags.no_stream || !text::print_part(&Page::of_lines([""]))? {
-            return Ok(());
-        }
-        sleep(STATS_INTERVAL).await;
-        project.refresh().await?;
-    }
-}
-
-async fn usage_rows(client: &mut Client, service_id: String) -> Result<Vec<[String; 4]>, Error> {
-    let request = GetUsageRequest { service_id, limit: TASKS_MAX, ..Default::default() };
-    let usage = client.usage.get_usage(request).await?.into_inner();
-    text::findings::print_all(&FindingCode::CheckIncomplete.for_each_of(&usage.warnings));
-
-    let mut rows = Vec::new();
-    for measured in usage.tasks {
-        let task = measured.task.unwrap_or_default();
-        let cpu = measured.usage.map_or("-".into(), |sample| human::cpu_percent(sample.nano_cpus));
-        let memory =
-            measured.usage.map_or("-".into(), |sample| human::bytes(sample.memory_bytes as i64));
-        rows.push([task.name, task.node, cpu, memory]);
-    }
-    Ok(rows)
 }
 
 /// `swarmctl port`.

@@ -17,6 +17,7 @@ mod ps;
 mod request;
 mod run;
 mod scope;
+mod stats;
 mod stop_timeout;
 mod target;
 mod up;
@@ -91,7 +92,7 @@ pub(crate) enum ProjectCommand {
     /// Print the published address of a port of a service
     Port(listings::ShowPort),
     /// Show the processor time and memory that the tasks of the project use
-    Stats(listings::ShowUsage),
+    Stats(stats::ShowUsage),
 }
 
 /// The services that a command names.
@@ -144,7 +145,7 @@ pub(crate) async fn run_in_project(
         ProjectCommand::Images(flags) => listings::images(flags, files, connection).await,
         ProjectCommand::Volumes(flags) => listings::volumes(flags, files, connection).await,
         ProjectCommand::Port(flags) => listings::port(flags, files, connection).await,
-        ProjectCommand::Stats(flags) => listings::stats(flags, files, connection).await,
+        ProjectCommand::Stats(flags) => stats::run(flags, files, connection).await,
         ProjectCommand::Push(flags) => images::push(&flags, files),
         ProjectCommand::Ls(flags) => listings::projects(flags, connection).await,
     }

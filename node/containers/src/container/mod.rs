@@ -4,6 +4,7 @@
 mod container_name;
 mod creation;
 mod early_checks;
+mod final_output;
 mod follow;
 mod hidden_listeners;
 mod hooks;
@@ -287,8 +288,7 @@ impl TaskContainer {
         }
 
         // First, because the engine may need long. A container that still runs keeps its mounts.
-        let files = payload_files::remove(&config.payload_folder, &creator);
-        self.api_socket().remove();
+        let files = self.delete_payloads();
         if !records.contains(&creator) {
             return files;
         }
@@ -306,6 +306,13 @@ impl TaskContainer {
 
         records.remove(&creator)?;
         files
+    }
+
+    /// Deletes the secrets and configs of the container, and its socket of the Docker API.
+    fn delete_payloads(&self) -> Result<(), ExecutorError> {
+        self.api_socket().remove();
+
+        payload_files::remove(&self.node.config.payload_folder, &self.creator())
     }
 
     pub(super) fn port_status(&self) -> Option<wire::PortStatus> {

@@ -119,8 +119,9 @@ impl TaskContainer {
             && container.has_ingress == has_ingress(&plan)
             && container.network_owner == self.running_network_owner().await?;
 
-        // The removal of a task begins by forgetting it, and would go on to remove its container.
-        let is_being_removed = !self.node.tasks.borrow().contains(predecessor);
+        // The removal of a task copies its log, forgets it, and would go on to remove its container.
+        let is_being_removed = self.node.closing_tasks.borrow().contains(predecessor)
+            || !self.node.tasks.borrow().contains(predecessor);
         if !is_usable || is_being_removed {
             return Ok(false);
         }

@@ -62,6 +62,8 @@ async fn open(
 
     // A container has one log, of which each of its tasks shows its own part.
     let Ownership { since, until } = node.takeovers.ownership(&task_id);
+    let shows_earlier_parts = options.includes_removed_tasks && !has_predecessor(&node, &task_id);
+    let since = since.filter(|_| !shows_earlier_parts);
     if let Some(since) = since.map(to_timestamp).filter(|since| !options.is_too_old(*since)) {
         options.since = Some(since);
     }
@@ -89,12 +91,24 @@ async fn open(
     Ok(lines.chain(end.filter_map(|ended| ready(ended.err().map(Err)))).boxed_local())
 }
 
+/// Whether the node still has an earlier task of the same container, which shows the first part of its log.
+fn has_predecessor(node: &NodeEngine, task_id: &str) -> bool {
+    let tasks = node.tasks.borrow();
+
+    node.takeovers.predecessors(task_id).iter().any(|earlier| tasks.contains(earlier))
+}
+
+/// Streams all that the log of a container has, whichever of its tasks have written that.
+pub(crate) async fn whole_log(node: &NodeEngine, container: &str) -> Result<LogLines, EngineError> {
+    Ok(joined(request_parts(node, container, LogOptions::everything()).await?))
+}
+
 /// Whether a line was written after a later task had taken the container over at `until`.
 fn is_of_successor(line: &LogLine, until: Option<Timestamp>) -> bool {
     until.is_some_and(|until| (line.time.seconds, line.time.nanos) >= (until.seconds, until.nanos))
 }
 
-fn to_timestamp(time: OffsetDateTime) -> Timestamp {
+pub(crate) fn to_timestamp(time: OffsetDateTime) -> Timestamp {
     SystemTime::from(time).into()
 }
 
@@ -248,7 +262,7 @@ fn interrupted(error: Error) -> ExecutorError {
 }
 
 fn query(options: &LogOptions) -> String {
-    let LogOptions { stdout, stderr, follow, tail, since } = options;
+    let LogOptions { stdout, stderr, follow, tail, since, .. } = options;
     // The engine knows whole seconds.
     let since = since.map_or(0, |since| since.seconds.max(0));
     let tail = tail.map_or_else(|| "all".to_owned(), |tail| tail.to_string());

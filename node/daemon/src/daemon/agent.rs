@@ -27,7 +27,7 @@ use node_api::{
     service::dial_for_images,
 };
 use node_docker_api::NodeState;
-use node_executor::{ClusterVolumes, docker};
+use node_executor::{ClusterVolumes, KeptLogs, docker, raise_open_files};
 use node_images::ImageSources;
 use node_ingress as ingress;
 use node_ingress::Ingress;
@@ -57,8 +57,8 @@ use super::{
 use crate::{
     configuration::Configuration,
     state_directory::{
-        CLUSTER_VOLUMES, CONTAINERS, LOCAL_VOLUMES, MIRRORS, NETWORK, RESTIC, SOCKETS, TASKS,
-        WORKER,
+        CLUSTER_VOLUMES, CONTAINERS, KEPT_LOGS, LOCAL_VOLUMES, MIRRORS, NETWORK, RESTIC, SOCKETS,
+        TASKS, WORKER,
     },
     task_database::SledDatabase,
 };
@@ -76,15 +76,15 @@ pub(super) async fn start_agent(
 ) -> Result<(Vec<ActorThread>, AgentHandles)> {
     let NodeContext { context, configuration, state, dispatcher_handle, credentials, .. } = node;
     let worker = state.folder(WORKER)?;
-    let (plugins, csi_folder) =
-        (configuration.csi_plugin.clone(), volume_folder(node, CLUSTER_VOLUMES)?);
-    let open_files =
-        node_executor::raise_open_files().context("cannot raise the open file limit")?;
+    let plugins = configuration.csi_plugin.clone();
+    let csi_folder = volume_folder(node, CLUSTER_VOLUMES)?;
+    let open_files = raise_open_files().context("cannot raise the open file limit")?;
     let payload_folder = payload_folder(&node_id);
     let (proxy_thread, (ingress, network)) = start_ingress(node, &node_id, open_files.hard).await?;
     let processes = process_config(node, &payload_folder, open_files, ingress)?;
     let containers = container_config(node, &node_id, payload_folder)?;
     let backups = backup_folders(node)?;
+    let logs = kept_logs(node);
     let kind = configuration.executor;
     let proxy = node.sources.proxy.clone();
     let database = SledDatabase::open(&worker)?;
@@ -131,7 +131,7 @@ pub(super) async fn start_agent(
             listener: Rc::new(listener),
         };
 
-        let storage = StorageParts { cluster, backups };
+        let storage = StorageParts { cluster, backups, logs };
         let (executor, facilities) =
             node_executor(&tree, kind, processes, containers, storage, network, proxy);
         let dependencies = agent::AgentDependencies {
@@ -187,6 +187,10 @@ fn volume_folder(node: &NodeContext, name: &str) -> Result<PathBuf> {
 fn backup_folders(node: &NodeContext) -> Result<BackupFolders> {
     let mirrors = volume_folder(node, MIRRORS)?;
     Ok(BackupFolders { mirrors, restic: node.state.path().join(RESTIC) })
+}
+
+fn kept_logs(node: &NodeContext) -> KeptLogs {
+    KeptLogs::new(node.state.path().join(KEPT_LOGS), node.context.environment.clock.clone())
 }
 
 fn process_config(
@@ -279,7 +283,7 @@ async fn start_ingress(
         access_log: state.path().join("http-access.log"),
         channels: ProxyChannels { table: Default::default(), ..sources.proxy.clone() },
     };
-    let received_table = sources.proxy.table.clone();
+    let received = sources.proxy.clone();
 
     let network_metrics = sources.network.clone();
     let started = ActorThread::start("ingress", async move || {
@@ -305,7 +309,7 @@ async fn start_ingress(
         supervise(&tree, "withdrawn-tasks", move || {
             ingress::exclude_withdrawn_tasks(
                 excluded.clone(),
-                received_table.clone(),
+                received.table.clone(),
                 http_table.clone(),
             )
         });

@@ -6,13 +6,14 @@ use actors_agent::agent::traits::{NodeFacilities, ProxyChannels};
 use actors_runtime::supervision::Tree;
 use network::NodeNetwork;
 use node_containers::DockerExecutor;
-use node_executor::{ClusterVolumes, NodeExecutor, NodeVolumes, ProcessExecutor, docker};
+use node_executor::{ClusterVolumes, KeptLogs, NodeExecutor, NodeVolumes, ProcessExecutor, docker};
 use node_restic::Programs;
 
-/// What the volumes of a node need beside its executors.
+/// What a node stores beside its tasks.
 pub(super) struct StorageParts {
     pub(super) cluster: ClusterVolumes,
     pub(super) backups: BackupFolders,
+    pub(super) logs: KeptLogs,
 }
 
 pub(super) struct BackupFolders {
@@ -39,7 +40,8 @@ pub(super) fn node_executor(
     let engine = containers.obstacle();
     let disks = node_executor::watch_disks(tree, containers.folders(), volume_folder);
 
-    let StorageParts { cluster, backups } = storage;
+    let StorageParts { cluster, backups, logs } = storage;
+    logs.supervise(tree);
     let volumes = NodeVolumes::new(kind, cluster, &processes, &containers, backups.mirrors);
     let volumes = Rc::new(volumes.with_restic(Programs::new(&backups.restic)));
     volumes.supervise(tree);
@@ -50,6 +52,7 @@ pub(super) fn node_executor(
         networks: Some(network.channels()),
         storage: Some(volumes.clone()),
         vitals: None,
+        logs: Some(Rc::new(logs)),
     };
 
     let executor = NodeExecutor::new(kind, processes, containers)

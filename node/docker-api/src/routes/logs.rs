@@ -168,6 +168,7 @@ mod tests {
                 service_id: "s".into(),
                 node_id: "n".into(),
                 task_id: "t".into(),
+                ..Default::default()
             }),
             timestamp: Some(Timestamp { seconds: 61, nanos: 5 }),
             stream: LogStream::Stderr.into(),

@@ -15,10 +15,11 @@ use futures_util::{
 };
 use node_os::blocking::spawn_blocking;
 use node_shim::TaskDirectory;
+use prost_types::Timestamp;
 use tokio::{sync::watch, time::sleep};
 
 use self::{
-    reader::{OutputPart, OutputReader},
+    reader::{OutputPart, OutputReader, is_rotated},
     writes::FolderWrites,
 };
 use super::{Shared, unable};
@@ -51,6 +52,22 @@ impl TaskLogs {
             let result = operation.await;
             operations.send_replace(());
             result
+        })
+    }
+
+    /// Returns the time up to which lines are gone: that of the last line if all are, or else that of the first line that a
+    /// rotation has left.
+    pub(super) fn loss(&self) -> LocalBoxFuture<'static, Option<Timestamp>> {
+        let directory = self.directory.clone();
+        let mut lines = self.read(LogOptions::everything());
+
+        Box::pin(async move {
+            let examine = move || (directory.deleted_output_end(), is_rotated(&directory.output()));
+            match spawn_blocking(examine).await.ok()? {
+                (Some(end), _) => Some(end.into()),
+                (None, true) => Some(lines.next().await?.ok()?.time),
+                (None, false) => None,
+            }
         })
     }
 

@@ -127,6 +127,11 @@ fn file_numbers(folder: &Path) -> io::Result<Vec<u64>> {
     Ok(numbers)
 }
 
+/// Whether the first of the output files has given way to later ones.
+pub(super) fn is_rotated(folder: &Path) -> bool {
+    file_numbers(folder).is_ok_and(|numbers| numbers.first().is_some_and(|first| *first > 1))
+}
+
 /// Opens an output file, unless it was deleted.
 fn open(folder: &Path, number: u64) -> io::Result<Option<File>> {
     match File::open(folder.join(number.to_string())) {

@@ -5,6 +5,7 @@ mod docker;
 mod drains;
 mod groups;
 mod objects;
+mod observation;
 mod one_writer;
 mod protection;
 mod restrictions;

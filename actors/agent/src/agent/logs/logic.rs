@@ -1,11 +1,14 @@
 //! Which tasks a log subscription selects, and which of their lines.
 
-use protocol::wire::{LogContext, LogSelector, LogStream, LogSubscriptionOptions};
+use protocol::{
+    swarm::LogOrigin,
+    wire::{LogSelector, LogStream, LogSubscriptionOptions},
+};
 
 use crate::agent::traits::LogOptions;
 
 /// Whether a subscription selects a task.
-pub(super) fn is_selected(selector: &LogSelector, task: &LogContext) -> bool {
+pub(super) fn is_selected(selector: &LogSelector, task: &LogOrigin) -> bool {
     selector.task_ids.contains(&task.task_id)
         || selector.service_ids.contains(&task.service_id)
         || selector.node_ids.contains(&task.node_id)
@@ -22,6 +25,7 @@ pub(super) fn log_options(options: &LogSubscriptionOptions) -> LogOptions {
         // -1 is none of the last lines, -2 is one, and so on.
         tail: (options.tail < 0).then(|| (options.tail + 1).unsigned_abs()),
         since: options.since,
+        includes_removed_tasks: false,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Publishes the logs of this node's tasks that a manager asks for, while a session is open.
 
+mod controllers;
 mod logic;
 mod selected_logs;
 mod task_log;
@@ -19,8 +20,8 @@ use tokio::{
 
 use super::traits::{Manager, ManagerError};
 
+pub(super) use controllers::TaskControllers;
 use selected_logs::SelectedLogs;
-pub(super) use selected_logs::TaskControllers;
 use task_log::SentLogs;
 
 /// How many subscriptions are published at once. Others wait until one has ended.

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    future::ready,
     rc::Rc,
     time::Duration,
 };
@@ -13,7 +14,7 @@ use futures_util::{
 use prost::Message;
 use protocol::{
     id::TaskId,
-    wire::{LogContext, LogSelector, LogSubscriptionOptions, PublishLogsMessage, Task},
+    wire::{LogSelector, LogSubscriptionOptions, PublishLogsMessage},
 };
 use tokio::{
     sync::watch,
@@ -21,10 +22,11 @@ use tokio::{
 };
 
 use super::{
+    controllers::TaskControllers,
     logic::{is_selected, log_options, skipped_lines},
-    task_log::{self, LogItem, LogPosition, LogSource, SentLogs, WantedLines},
+    task_log::{self, Archiving, LogItem, LogPosition, LogSource, SentLogs, WantedLines},
 };
-use crate::agent::traits::{Controller, LogOptions};
+use crate::agent::traits::{KeptOutput, LogArchive, LogOptions};
 
 /// Lines are sent together until they have this size.
 const BATCH_BYTES: usize = 64 << 10;
@@ -34,33 +36,6 @@ const BATCH_TIME: Duration = Duration::from_millis(5);
 
 /// How long the log of a removed task is still read, because `run --rm` removes a task right after its last lines.
 const LAST_LINES_TIME: Duration = Duration::from_millis(500);
-
-/// The controllers of the tasks of this node, for logs and exec. Clones share them.
-#[derive(Clone, Default)]
-pub(in crate::agent) struct TaskControllers(Rc<watch::Sender<BTreeMap<TaskId, LogSource>>>);
-
-impl TaskControllers {
-    /// Adds a task, or replaces its controller.
-    pub(in crate::agent) fn insert(&self, task: &Task, controller: Rc<dyn Controller>) {
-        let context = LogContext {
-            service_id: task.service_id.clone(),
-            node_id: task.node_id.clone(),
-            task_id: task.id.clone(),
-        };
-        let source = LogSource { context, controller };
-        self.0.send_modify(|tasks| drop(tasks.insert(task.id.as_str().into(), source)));
-    }
-
-    /// Returns the controller of a task.
-    pub(in crate::agent) fn controller(&self, task: &TaskId) -> Option<Rc<dyn Controller>> {
-        self.0.borrow().get(task).map(|source| source.controller.clone())
-    }
-
-    /// Removes a task. Its logs end.
-    pub(in crate::agent) fn remove(&self, task: &TaskId) {
-        self.0.send_modify(|tasks| drop(tasks.remove(task)));
-    }
-}
 
 /// The logs that one subscription selects. They are read only when lines are requested.
 pub(super) struct SelectedLogs {
@@ -73,6 +48,10 @@ pub(super) struct SelectedLogs {
     /// How far the logs were read at the end of the last batch.
     returned: BTreeMap<TaskId, LogPosition>,
     logs: SelectAll<LocalBoxStream<'static, LogItem>>,
+    /// `None` unless the subscription wants the output of removed tasks.
+    archive: Option<Rc<dyn LogArchive>>,
+    /// That output, until it has ended. It is older, and so comes first.
+    kept: Option<LocalBoxStream<'static, LogItem>>,
 }
 
 impl Drop for SelectedLogs {
@@ -92,17 +71,62 @@ impl SelectedLogs {
         sources: &TaskControllers,
         sent: SentLogs,
     ) -> Self {
-        let wanted = log_options(&options);
-        let (tasks, opened, logs) = (sources.0.subscribe(), BTreeSet::new(), SelectAll::new());
-        let returned = positions(&sent);
-        let mut selected = Self { selector, options, tasks, opened, sent, returned, logs };
-        selected.open_tasks(wanted);
+        let archive = sources.archive.clone().filter(|_| selector.kept.is_some());
+        let mut selected = Self {
+            selector,
+            options,
+            tasks: sources.sources.subscribe(),
+            opened: BTreeSet::new(),
+            returned: positions(&sent),
+            sent,
+            logs: SelectAll::new(),
+            archive,
+            kept: None,
+        };
+
+        selected.kept = selected.open_archive();
+        selected.open_tasks(selected.wanted_of_each());
+
+        // The client subscribes to the services that appear later by itself.
+        selected.selector.kept = None;
         selected
+    }
+
+    fn wanted_of_each(&self) -> LogOptions {
+        let includes_removed_tasks = self.archive.is_some();
+
+        LogOptions { includes_removed_tasks, ..log_options(&self.options) }
+    }
+
+    /// Opens the output of removed tasks, if the subscription wants it.
+    fn open_archive(&self) -> Option<LocalBoxStream<'static, LogItem>> {
+        let kept = self.archive.as_ref()?.read(self.selector.kept.clone()?, self.wanted_of_each());
+
+        // The archive can have a part of a task that is being removed.
+        let mut own_logs = self.tasks.borrow().clone();
+        own_logs.retain(|_, source| source.archiving.get() != Archiving::Done);
+        let is_new = move |output: &KeptOutput| match output {
+            KeptOutput::Line(origin, _) => !own_logs.contains_key(&origin.task_id.as_str().into()),
+            KeptOutput::Gap { .. } => true,
+        };
+        Some(
+            kept.filter(move |output| ready(is_new(output)))
+                .map(task_log::of_archive)
+                .fuse()
+                .boxed_local(),
+        )
     }
 
     /// Waits for the next lines and warnings. Returns `None` when all logs have ended. With `follow`
     /// that never happens, because other tasks may start.
     pub(super) async fn next(&mut self) -> Option<PublishLogsMessage> {
+        if let Some(kept) = &mut self.kept {
+            match kept.next().await {
+                Some(first) => return Some(self.complete_batch(first).await),
+                None => self.kept = None,
+            }
+        }
+
         let follows = self.options.follow;
         while follows || !self.logs.is_empty() {
             tokio::select! {
@@ -110,7 +134,7 @@ impl SelectedLogs {
                 changed = self.tasks.changed(), if follows => {
                     changed.ok()?;
                     // All lines of a task that starts later are new.
-                    self.open_tasks(LogOptions { tail: None, ..log_options(&self.options) });
+                    self.open_tasks(LogOptions { tail: None, ..self.wanted_of_each() });
                 }
                 item = self.logs.next(), if !self.logs.is_empty() => {
                     if let Some(first) = item {
@@ -139,11 +163,18 @@ impl SelectedLogs {
             if bytes >= BATCH_BYTES {
                 break;
             }
-            next = timeout_at(deadline, self.logs.next()).await.ok().flatten();
+            next = timeout_at(deadline, self.next_of_batch()).await.ok().flatten();
         }
 
         self.returned = positions(&self.sent);
         batch
+    }
+
+    async fn next_of_batch(&mut self) -> Option<LogItem> {
+        match &mut self.kept {
+            Some(kept) => kept.next().await,
+            None => self.logs.next().await,
+        }
     }
 
     /// Opens the logs of selected tasks that are new.
@@ -152,7 +183,7 @@ impl SelectedLogs {
         self.opened.retain(|task| tasks.contains_key(task));
         self.sent.borrow_mut().retain(|task, _| tasks.contains_key(task));
         let new = tasks.iter().filter(|(id, source)| {
-            is_selected(&self.selector, &source.context) && !self.opened.contains(*id)
+            reads_own_log(&self.selector, source) && !self.opened.contains(*id)
         });
         let new: Vec<_> = new.map(|(id, source)| (id.clone(), source.clone())).collect();
         drop(tasks);
@@ -165,10 +196,24 @@ impl SelectedLogs {
                 sleep(LAST_LINES_TIME).await;
             };
             let sent = self.sent.borrow_mut().entry(id.clone()).or_default().clone();
-            let lines = task_log::read(source, wanted, sent);
-            self.logs.push(lines.take_until(removed).boxed_local());
+            let lines = task_log::read(source.clone(), wanted, sent.clone()).take_until(removed);
+            let rest = task_log::rest_from_archive(self.archive.clone(), source, options, sent);
+            self.logs.push(lines.chain(rest).boxed_local());
             self.opened.insert(id);
         }
+    }
+}
+
+/// Whether a subscription wants the lines of a task, and does not get them from the archive.
+fn reads_own_log(selector: &LogSelector, source: &LogSource) -> bool {
+    let is_named = is_selected(selector, &source.origin);
+    let wants_kept_log = selector.kept.as_ref().is_some_and(|kept| kept.selects(&source.origin));
+
+    match source.archiving.get() {
+        Archiving::Never => is_named,
+        // A task whose service is gone stays on its node until it has stopped.
+        Archiving::AtRemoval => is_named || wants_kept_log,
+        Archiving::Done => is_named && !wants_kept_log,
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
+    future::ready,
     mem,
     rc::Rc,
     time::Duration,
@@ -15,11 +16,14 @@ use futures_util::{
 use prost_types::Timestamp;
 use protocol::{
     id::TaskId,
+    swarm::{KeptLogSelector, LogOrigin},
     wire::{LogContext, LogMessage},
 };
 use tokio::time::sleep;
 
-use crate::agent::traits::{Controller, ExecutorError, LogLine, LogOptions};
+use crate::agent::traits::{
+    Controller, ExecutorError, KeptOutput, LogArchive, LogLine, LogOptions,
+};
 
 /// The delay before a log is opened again that was interrupted.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
@@ -51,8 +55,19 @@ impl LogPosition {
 /// A task whose log can be read.
 #[derive(Clone)]
 pub(super) struct LogSource {
-    pub(super) context: LogContext,
+    pub(super) origin: Rc<LogOrigin>,
     pub(super) controller: Rc<dyn Controller>,
+    pub(super) archiving: Rc<Cell<Archiving>>,
+}
+
+/// Whether the archive has the output of a task.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum Archiving {
+    /// The output of an attached run is for its client alone, and may be a dump.
+    Never,
+    AtRemoval,
+    /// The log itself is about to be deleted.
+    Done,
 }
 
 /// Which lines of a task a subscription wants.
@@ -85,10 +100,66 @@ pub(super) fn read(
     wanted: WantedLines,
     sent: SentLog,
 ) -> LocalBoxStream<'static, LogItem> {
+    let warning = stream::once(warn_of_loss(source.clone(), wanted.options)).filter_map(ready);
+
     let lines = stream::empty().boxed_local();
     let mut log = TaskLog { source, wanted, sent, lines, skipped: 0, has_warned: false };
     log.open();
-    stream::unfold(log, |mut log| async move { Some((log.next().await?, log)) }).boxed_local()
+    let lines = stream::unfold(log, |mut log| async move { Some((log.next().await?, log)) });
+    warning.chain(lines).boxed_local()
+}
+
+/// Returns a warning if a client wants all lines of some time, and the log may have lost some of them.
+async fn warn_of_loss(source: LogSource, options: LogOptions) -> Option<LogItem> {
+    if !options.includes_removed_tasks {
+        return None;
+    }
+
+    let until = source.controller.log_loss().await.filter(|until| !options.is_too_old(*until))?;
+    let is_archived = source.archiving.get() == Archiving::Done;
+    (!is_archived).then(|| Err(describe_gap(&source.origin.service_name, until)))
+}
+
+/// Streams the lines after `sent`, if the task has been removed by the time that its own log ends.
+pub(super) fn rest_from_archive(
+    archive: Option<Rc<dyn LogArchive>>,
+    source: LogSource,
+    mut options: LogOptions,
+    sent: SentLog,
+) -> LocalBoxStream<'static, LogItem> {
+    let opening = async move {
+        let archive = archive.filter(|_| source.archiving.get() == Archiving::Done)?;
+        let LogOrigin { project, service_name, slot, task_id, .. } =
+            LogOrigin::clone(&source.origin);
+        let LogPosition { time, count } = sent.get();
+        if count > 0 {
+            options = LogOptions { tail: None, since: Some(time), ..options };
+        }
+
+        let selector =
+            KeptLogSelector { project, service_names: vec![service_name], slot: Some(slot) };
+        let is_own = move |output: &KeptOutput| {
+            ready(matches!(output, KeptOutput::Line(origin, _) if origin.task_id == task_id))
+        };
+        Some(archive.read(selector, options).filter(is_own).skip(count).map(of_archive))
+    };
+
+    stream::once(opening).filter_map(ready).flatten().boxed_local()
+}
+
+fn describe_gap(service_name: &str, until: Timestamp) -> String {
+    format!("lines of {service_name} up to {} may be gone", Timestamp { nanos: 0, ..until })
+}
+
+pub(super) fn of_archive(output: KeptOutput) -> LogItem {
+    match output {
+        KeptOutput::Line(origin, line) => {
+            let context =
+                LogContext { removed_task_name: origin.task_name(), ..context_of(&origin) };
+            Ok(message(context, line))
+        }
+        KeptOutput::Gap { service_name, until } => Err(describe_gap(&service_name, until)),
+    }
 }
 
 impl TaskLog {
@@ -103,7 +174,7 @@ impl TaskLog {
 
     async fn next(&mut self) -> Option<LogItem> {
         loop {
-            let task_id = &self.source.context.task_id;
+            let task_id = &self.source.origin.task_id;
             let sent = self.sent.get();
             match self.lines.next().await? {
                 // The lines that were sent may have been deleted since.
@@ -113,7 +184,7 @@ impl TaskLog {
                 Ok(line) => {
                     (self.skipped, self.has_warned) = (0, false);
                     self.sent.set(sent.after(line.time));
-                    return Some(Ok(message(&self.source.context, line)));
+                    return Some(Ok(message(context_of(&self.source.origin), line)));
                 }
                 Err(ExecutorError::InProgress(_)) => self.open(),
                 Err(ExecutorError::Temporary(error)) if self.wanted.options.follow => {
@@ -135,9 +206,18 @@ impl TaskLog {
     }
 }
 
-fn message(context: &LogContext, LogLine { time, stream, data }: LogLine) -> LogMessage {
+fn context_of(origin: &LogOrigin) -> LogContext {
+    LogContext {
+        service_id: origin.service_id.clone(),
+        node_id: origin.node_id.clone(),
+        task_id: origin.task_id.clone(),
+        removed_task_name: String::new(),
+    }
+}
+
+fn message(context: LogContext, LogLine { time, stream, data }: LogLine) -> LogMessage {
     LogMessage {
-        context: Some(context.clone()),
+        context: Some(context),
         timestamp: Some(time),
         stream: stream.into(),
         data,

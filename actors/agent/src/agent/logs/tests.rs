@@ -8,18 +8,29 @@ use futures_util::{
     stream::{self, LocalBoxStream},
 };
 use prost_types::Timestamp;
-use protocol::wire::{self, LogContext, LogSelector, LogStream, LogSubscriptionOptions};
+use protocol::{
+    swarm::{DiscardLogsRequest, KeptLogSelector, LogOrigin},
+    wire::{self, LogSelector, LogStream, LogSubscriptionOptions},
+};
 use tokio::{task::yield_now, time::timeout};
 
 use super::{
     SelectedLogs, SentLogs, TaskControllers,
     logic::{is_selected, log_options, skipped_lines},
+    task_log::Archiving,
 };
-use crate::agent::traits::{Controller, ExecutorError, LogLine, LogOptions};
+use crate::agent::traits::{
+    Controller, ExecutorError, FinalOutput, KeptOutput, LogArchive, LogLine, LogOptions,
+};
 
 #[test]
 fn tasks_are_selected_by_task_service_or_node() {
-    let task = LogContext { service_id: "s".into(), node_id: "n".into(), task_id: "t".into() };
+    let task = LogOrigin {
+        service_id: "s".into(),
+        node_id: "n".into(),
+        task_id: "t".into(),
+        ..Default::default()
+    };
     let ids = |ids: [&str; 2]| ids.map(str::to_owned).to_vec();
     let empty = LogSelector::default;
     for (selector, expected) in [
@@ -150,6 +161,56 @@ async fn followed_log_continues_after_an_interruption() {
         }
         assert_eq!((read.as_str(), warnings), expected);
     }
+}
+
+/// An archive that has the lines of the task `t`.
+struct FullArchive(Vec<LogLine>);
+
+impl LogArchive for FullArchive {
+    fn keep(&self, _: LogOrigin, _: FinalOutput) -> LocalBoxFuture<'static, ()> {
+        unreachable!("the test removes no task")
+    }
+
+    fn read(&self, _: KeptLogSelector, options: LogOptions) -> LocalBoxStream<'static, KeptOutput> {
+        let origin = Rc::new(LogOrigin { task_id: "t".into(), ..Default::default() });
+        let lines = self.0.clone().into_iter().filter(move |line| !options.is_too_old(line.time));
+
+        stream::iter(lines).map(move |line| KeptOutput::Line(origin.clone(), line)).boxed_local()
+    }
+
+    fn discard(&self, _: DiscardLogsRequest) -> LocalBoxFuture<'static, Result<(), String>> {
+        unreachable!("the test discards no project")
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_that_is_removed_while_it_is_read_continues_from_the_archive() {
+    let lines = Vec::from_iter([1, 2, 2, 2, 3].into_iter().zip(["a", "b", "c", "d", "e"]).map(
+        |(seconds, text)| LogLine {
+            time: Timestamp { seconds, nanos: 0 },
+            stream: LogStream::Stdout,
+            data: text.into(),
+        },
+    ));
+    let sources = TaskControllers::with_archive(Some(Rc::new(FullArchive(lines.clone()))));
+    sources.insert(
+        &wire::Task { id: "t".into(), ..Default::default() },
+        Rc::new(UnreliableTask(lines)),
+    );
+    let selector = LogSelector {
+        task_ids: vec!["t".into()],
+        kept: Some(Default::default()),
+        ..Default::default()
+    };
+    let mut logs = SelectedLogs::open(selector, Default::default(), &sources, SentLogs::default());
+
+    sources.sources.borrow()[&"t".into()].archiving.set(Archiving::Done);
+
+    let mut read = Vec::new();
+    while let Some(batch) = logs.next().await {
+        read.extend(batch.messages.into_iter().flat_map(|line| line.data));
+    }
+    assert_eq!(read, b"abcde");
 }
 
 /// Follows a task that has three lines.

@@ -213,7 +213,8 @@ impl TaskRunner {
         self.stall.begin(task, operation, Instant::now().into_std());
 
         if operation == Operation::Resolve {
-            let resolved = self.executor.controller(task, &self.payloads).map(|mut found| {
+            let adopted = lifecycle.task_with_status();
+            let resolved = self.executor.controller(&adopted, &self.payloads).map(|mut found| {
                 self.stall.is_adopted = found.may_have_container();
                 if let Some(streams) = task.container().and_then(ContainerSpec::run_streams) {
                     let (run, relay) = AttachedRun::wrap(found, streams);
@@ -251,7 +252,10 @@ impl TaskRunner {
             }
             Operation::Wait => controller.wait(),
             Operation::Shutdown | Operation::GiveUp | Operation::End => controller.shutdown(),
-            Operation::Remove => controller.remove(),
+            Operation::Remove => {
+                let keeping = self.controllers.keep_log(self.id.clone());
+                keeping.then(move |()| controller.remove()).boxed_local()
+            }
         }
     }
 

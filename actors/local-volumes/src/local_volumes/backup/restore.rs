@@ -225,7 +225,9 @@ impl VolumeCalls {
         }
 
         let mut clauses: Vec<_> = refusals.into_iter().chain(unsuitable).take(NODES_MAX).collect();
-        clauses.push("let a suitable node join, or for `volume restore` name one with --node".to_owned());
+        clauses.push(
+            "let a suitable node join, or for `volume restore` name one with --node".to_owned(),
+        );
         Err(refused(clauses.join("; ")))
     }
 

@@ -106,6 +106,11 @@ impl TaskLifecycle {
         &self.assignment.task
     }
 
+    /// The task with its last status, from which a new controller learns what an earlier daemon has seen.
+    pub(super) fn task_with_status(&self) -> wire::Task {
+        wire::Task { status: Some(self.assignment.status.clone()), ..self.task().clone() }
+    }
+
     pub(super) fn is_restarting(&self) -> bool {
         self.assignment.status.is_restarting()
     }

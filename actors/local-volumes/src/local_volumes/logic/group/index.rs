@@ -43,7 +43,9 @@ impl<'v> MountIndex<'v> {
         self.first_slots.get_or_init(|| {
             let mut by_volume = BTreeMap::<_, Vec<_>>::new();
 
-            for user in self.view.services().filter_map(|one| VolumeUser::in_slot(self.view, one, 1)) {
+            for user in
+                self.view.services().filter_map(|one| VolumeUser::in_slot(self.view, one, 1))
+            {
                 for volume in &user.volumes {
                     by_volume.entry(volume.name.clone()).or_default().push(user.clone());
                 }
