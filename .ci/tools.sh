@@ -37,6 +37,7 @@ missing_packages() {
     command -v shellcheck >/dev/null || echo shellcheck
     [[ -x /usr/sbin/sshd ]] || echo openssh-server
     command -v sudo >/dev/null || echo sudo
+    [[ -x /usr/sbin/unbound ]] || echo unbound
     command -v sqlite3 >/dev/null || echo sqlite3
     python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv
     command -v sysctl >/dev/null || echo procps
@@ -69,6 +70,11 @@ install_packages() {
         # The tests start their own sshd. With this file, the package starts none.
         mkdir -p /etc/ssh
         touch /etc/ssh/sshd_not_to_be_run
+    fi
+    if [[ " ${missing[*]} " == *" unbound "* ]]; then
+        # The tests start their own resolver. The masked unit keeps the package's one from becoming that of this machine.
+        mkdir -p /etc/systemd/system
+        ln -sf /dev/null /etc/systemd/system/unbound.service
     fi
     apt-get install -y -qq --no-install-recommends "${missing[@]}"
 }

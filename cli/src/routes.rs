@@ -1,6 +1,8 @@
 //! `http`: the routes of the cluster and their certificates. Also prints the HTTP traffic for `swarmctl top`, and
 //! the URLs and problems of routes after a deployment.
 
+use std::collections::BTreeSet;
+
 use clap::Subcommand;
 use prost_types::Timestamp;
 use protocol::{
@@ -127,6 +129,16 @@ fn listing(overview: &HttpOverview) -> Page {
     let problems = problems(overview);
     if !problems.is_empty() {
         page.paragraph(&Page::of_lines(problems));
+    }
+
+    // Several routes can have the same wildcard.
+    let delegations = BTreeSet::from_iter(overview.routes.iter().map(|status| &status.dns_records));
+    for records in delegations.into_iter().filter(|records| !records.is_empty()) {
+        let mut lines = Page::of_lines([
+            "A wildcard's certificate needs these DNS records. Behind NAT, use the public addresses of the nodes:",
+        ]);
+        records.iter().for_each(|record| lines.line(format!("  {record}")));
+        page.paragraph(&lines);
     }
     page
 }

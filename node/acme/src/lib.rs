@@ -11,12 +11,13 @@ mod transport;
 use actors_manager::http::traits::{
     AcmeAccount, AcmeError, AcmeFuture, HostAuthorities, IssuedCertificate, RenewalWindow,
 };
+use futures_util::future::LocalBoxFuture;
 use instant_acme::{Account, CertificateIdentifier, Error, NewAccount};
 use protocol::swarm::{AcmeOrder, HttpIssuer};
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 
 use self::{
-    order::ChallengeAction,
+    order::{ChallengeAction, ChallengeKind},
     transport::{account_builder, to_acme_error},
 };
 
@@ -41,6 +42,10 @@ impl HostAuthorities for AcmeClient {
 
     fn validity(&self, host: &str, pem: &str) -> Option<std::ops::RangeInclusive<i64>> {
         keys::validity_of_secret(host, pem)
+    }
+
+    fn text_records<'a>(&'a self, name: &'a str) -> LocalBoxFuture<'a, Option<Vec<String>>> {
+        Box::pin(network::resolver::text_records(name))
     }
 
     /// Creates an account at the ACME authority, and returns the account's credentials as JSON.
@@ -77,8 +82,8 @@ impl HostAuthorities for AcmeClient {
             let account = log_in(account).await?;
             let replaces = replaces.and_then(certificate_identifier);
             let mut order = order::create(&account, host, replaces).await.map_err(to_acme_error)?;
-            let challenge =
-                order::fetch_challenge(&mut order, is_alpn, ChallengeAction::Read).await?;
+            let kind = ChallengeKind::of(host, is_alpn);
+            let challenge = order::fetch_challenge(&mut order, kind, ChallengeAction::Read).await?;
 
             Ok(AcmeOrder {
                 url: order.url().to_owned(),

@@ -7,7 +7,7 @@ use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Error,
     Identifier, NewOrder, Order, OrderStatus,
 };
-use protocol::swarm::AcmeOrder;
+use protocol::{http::wildcard::WildcardDomain, swarm::AcmeOrder};
 use tokio::time::sleep;
 
 use crate::{
@@ -25,6 +25,24 @@ pub(crate) enum ChallengeAction {
     Read,
     /// Also ask the authority to validate the challenge.
     Submit,
+}
+
+/// How the cluster proves control of a host.
+#[derive(Clone, Copy)]
+pub(crate) enum ChallengeKind {
+    Http,
+    Alpn,
+    Dns,
+}
+
+impl ChallengeKind {
+    pub(crate) fn of(host: &str, is_alpn: bool) -> Self {
+        match WildcardDomain::of(host) {
+            Some(_) => Self::Dns,
+            None if is_alpn => Self::Alpn,
+            None => Self::Http,
+        }
+    }
 }
 
 /// Creates an order for `host`. A renewal names the old certificate in `replaces` (RFC 9773), for
@@ -63,13 +81,14 @@ pub(crate) async fn complete(
     host: &str,
     stored: &AcmeOrder,
 ) -> Result<IssuedCertificate, AcmeError> {
+    let kind = ChallengeKind::of(host, stored.is_alpn);
     let mut delay = POLL_DELAY_FIRST;
     let mut action = ChallengeAction::Submit;
     loop {
         let mut order = account.order(stored.url.clone()).await.map_err(to_acme_error)?;
         match order.state().status {
             OrderStatus::Pending => {
-                fetch_challenge(&mut order, stored.is_alpn, action).await?;
+                fetch_challenge(&mut order, kind, action).await?;
                 // The challenge is submitted once. Later polls only look for a failed validation.
                 action = ChallengeAction::Read;
             }
@@ -84,7 +103,7 @@ pub(crate) async fn complete(
                 let chain = order.certificate().await.map_err(to_acme_error)?.unwrap_or_default();
                 return keys::accept_chain(&chain, host, &stored.key);
             }
-            OrderStatus::Invalid => return Err(failure_reason(&mut order, stored.is_alpn).await),
+            OrderStatus::Invalid => return Err(failure_reason(&mut order, kind).await),
         }
 
         sleep(delay).await;
@@ -94,8 +113,8 @@ pub(crate) async fn complete(
 
 /// Returns why an order is invalid. The challenge's error is preferred, because it says more than
 /// the order's own error.
-async fn failure_reason(order: &mut Order, is_alpn: bool) -> AcmeError {
-    if let Err(error) = fetch_challenge(order, is_alpn, ChallengeAction::Read).await {
+async fn failure_reason(order: &mut Order, kind: ChallengeKind) -> AcmeError {
+    if let Err(error) = fetch_challenge(order, kind, ChallengeAction::Read).await {
         return error;
     }
 
@@ -103,11 +122,11 @@ async fn failure_reason(order: &mut Order, is_alpn: bool) -> AcmeError {
     order_ended(detail.unwrap_or("the order has expired"))
 }
 
-/// Returns the key authorization that proxies must answer with, or `None` if the authority awaits
+/// Returns the proof that the nodes must answer with, or `None` if the authority awaits
 /// no proof. A failed validation is returned as an error.
 pub(crate) async fn fetch_challenge(
     order: &mut Order,
-    is_alpn: bool,
+    kind: ChallengeKind,
     action: ChallengeAction,
 ) -> Result<Option<String>, AcmeError> {
     // An order for one host has at most one authorization.
@@ -126,14 +145,22 @@ pub(crate) async fn fetch_challenge(
         };
     }
 
-    let kind = if is_alpn { ChallengeType::TlsAlpn01 } else { ChallengeType::Http01 };
-    let Some(mut challenge) = authorization.challenge(kind) else {
-        let name = if is_alpn { "TLS-ALPN-01" } else { "HTTP-01" };
+    let (offered_as, name) = match kind {
+        ChallengeKind::Http => (ChallengeType::Http01, "HTTP-01"),
+        ChallengeKind::Alpn => (ChallengeType::TlsAlpn01, "TLS-ALPN-01"),
+        ChallengeKind::Dns => (ChallengeType::Dns01, "DNS-01"),
+    };
+    let Some(mut challenge) = authorization.challenge(offered_as) else {
         return Err(order_ended(&format!("the authority does not offer {name}")));
     };
 
     if action == ChallengeAction::Submit && challenge.status == ChallengeStatus::Pending {
         challenge.set_ready().await.map_err(to_acme_error)?;
     }
-    Ok(Some(challenge.key_authorization().as_str().to_owned()))
+
+    let proof = challenge.key_authorization();
+    Ok(Some(match kind {
+        ChallengeKind::Http | ChallengeKind::Alpn => proof.as_str().to_owned(),
+        ChallengeKind::Dns => proof.dns_value(),
+    }))
 }

@@ -7,6 +7,7 @@
 //! process, which `http_keeper` keeps running.
 
 mod callers_file;
+mod challenge_server;
 mod client;
 mod copy;
 mod http_keeper;
@@ -34,10 +35,13 @@ use std::{
     time::Duration,
 };
 
-use actors_agent::published_ports::{
-    callers::RelayCallers,
-    table::RouteTable,
-    task_ports::{TaskListener, TaskPort},
+use actors_agent::{
+    agent::traits::ProxyChannels,
+    published_ports::{
+        callers::RelayCallers,
+        table::RouteTable,
+        task_ports::{TaskListener, TaskPort},
+    },
 };
 use actors_runtime::supervision::{Address, Tree};
 use node_os::background::supervise;
@@ -137,6 +141,14 @@ impl Ingress {
     /// so that the task reports the relay of a proxy that already runs.
     pub fn keep_http_proxy(&self, tree: &Tree, config: HttpProxyConfig) {
         HttpKeeper::start_in(tree, self.state.clone(), config);
+    }
+
+    /// Answers the challenges for the wildcards in the leader's table, while it has any.
+    pub fn answer_dns_challenges(&self, tree: &Tree, channels: ProxyChannels) {
+        let own_ip = self.state.config.ip;
+        supervise(tree, "challenge-server", move || {
+            challenge_server::run(own_ip, channels.clone())
+        });
     }
 
     /// Returns the address of the listener in `socket`, which the first call opens. Any port will

@@ -10,6 +10,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod traffic;
+pub mod wildcard;
 
 pub use self::{
     route::{ROUTES_MAX, is_under_localhost, read_routes},

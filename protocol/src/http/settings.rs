@@ -59,12 +59,10 @@ pub(crate) fn subnets(text: &str) -> Option<Vec<IpNet>> {
 
 impl HttpSettings {
     /// Returns the URL of the ACME directory that issues the certificate of `host`; `None` if the
-    /// cluster's local authority issues it. Wildcards and names under `localhost` always get `None`,
-    /// because ACME challenges over HTTP or TLS cannot prove control of them. So do private names under a
-    /// public authority.
+    /// cluster's local authority issues it. Names under `localhost` always get `None`, because no challenge can prove
+    /// control of them. So do private names under a public authority.
     pub fn directory_for(&self, host: &str) -> Option<&str> {
-        let is_wildcard = host.starts_with('*');
-        if is_wildcard || super::route::is_under_localhost(host) {
+        if super::route::is_under_localhost(host) {
             return None;
         }
         directory(&self.acme).filter(|directory| !authority::refuses_private_name(directory, host))

@@ -93,7 +93,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("node-shim", &["node-os"]),
     ("node-ingress", &["actors-agent", "actors-runtime", "network", "node-os", "node-proxy"]),
     ("node-proxy", &["node-os"]),
-    ("node-acme", &["actors-*", "node-os"]),
+    ("node-acme", &["actors-*", "network", "node-os"]),
     ("node-webhooks", &["actors-*", "node-os"]),
     ("node-csi", &["actors-agent", "actors-runtime", "node-os"]),
     ("node-task-inputs", &["actors-agent", "node-os"]),

@@ -8,13 +8,16 @@ use std::{rc::Rc, sync::Arc, time::Duration};
 
 use actors_runtime::environment::Clock;
 use actors_sessions::{
-    ingress::logic::http::{newest_secrets, secret_pem, settings},
+    ingress::logic::http::{
+        cluster_text, newest_secrets, secret_pem, service_on_dns_port, settings,
+    },
     node_calls::NodeCalls,
 };
 use actors_state::store::Store;
 use protocol::{
+    http::wildcard::WildcardDomain,
     state::State,
-    swarm::{AcmeOrder, HostCertificate, HttpIssuer, KeptCertificate},
+    swarm::{AcmeOrder, HostCertificate, HttpIssuer, KeptCertificate, ProxyStatus},
 };
 use tokio::{
     sync::Mutex,
@@ -29,6 +32,7 @@ use super::{
         listening_nodes,
         plan::{CertificateStep, secret_fingerprint},
         records::{self, SignedBy},
+        wildcards::DnsObstacle,
     },
     traits::{AcmeAccount, AcmeError, IssuedCertificate, SharedAuthorities},
 };
@@ -222,6 +226,16 @@ impl StepRunner {
     /// failure. Only a failed write is returned as an error.
     async fn attempt_order(&self, host: &str) -> Result<(), AcmeError> {
         let Some(mut account) = self.account_for(host) else { return Ok(()) };
+        if let Some(domain) = WildcardDomain::of(host)
+            && let Some(obstacle) = self.find_obstacle(host, domain, &account).await?
+        {
+            let explanation = obstacle.explain(domain);
+            return self
+                .change(host, |stored, now| records::record_obstacle(stored, explanation, now))
+                .await
+                .map(drop);
+        }
+
         let key = account.key.clone();
         let stored =
             self.change(host, |stored, now| records::begin_attempt(stored, key, now)).await?;
@@ -246,11 +260,53 @@ impl StepRunner {
                 if error.ends_account {
                     self.forget_credentials(account).await?;
                 }
-                self.change(host, move |stored, now| records::record_failure(stored, &error, now))
-                    .await?;
+                let failed_host = host.to_owned();
+                self.change(host, move |stored, now| {
+                    records::record_failure(stored, &failed_host, &error, now)
+                })
+                .await?;
             }
         }
         Ok(())
+    }
+
+    /// Returns why the authority must not be asked for a wildcard yet.
+    async fn find_obstacle(
+        &self,
+        host: &str,
+        domain: WildcardDomain<'_>,
+        account: &KeyedAccount,
+    ) -> Result<Option<DnsObstacle>, AcmeError> {
+        let key = account.key.clone();
+        let stored =
+            self.change(host, |stored, _| records::begin_delegation_check(stored, key)).await?;
+
+        let obstacle = self.check_delegation(domain).await.err();
+        Ok(obstacle.filter(|obstacle| obstacle.prevents_order(&stored, self.now())))
+    }
+
+    /// Looks for the cluster's own TXT record, in the way in which the authority will look for the proof.
+    async fn check_delegation(&self, domain: WildcardDomain<'_>) -> Result<(), DnsObstacle> {
+        let view = self.store.view();
+        if let Some(service) = service_on_dns_port(&view) {
+            return Err(DnsObstacle::PortOfService(service.name().to_owned()));
+        }
+        let expected = cluster_text(&view);
+        let answers =
+            timeout(CHALLENGE_TIMEOUT, self.await_proxies(&expected)).await.unwrap_or_default();
+        let error_of_node = answers
+            .into_iter()
+            .filter_map(|status| status.dns)
+            .map(|dns| dns.error)
+            .find(|error| !error.is_empty());
+
+        match self.authorities.text_records(&domain.challenge_name()).await {
+            Some(texts) if texts.contains(&expected) => Ok(()),
+            Some(_) => Err(DnsObstacle::NotDelegated),
+            // A resolver that cannot look up the domain itself says nothing about the delegation.
+            None if self.authorities.text_records(domain.name()).await.is_none() => Ok(()),
+            None => Err(DnsObstacle::NoAnswer(error_of_node)),
+        }
     }
 
     /// Completes the open order of a host, or a new order if there is none, and returns the certificate.
@@ -298,16 +354,21 @@ impl StepRunner {
     }
 
     /// Polls until every listening proxy has received the ACME challenge, because the authority may validate the host
-    /// through any of them. The caller limits the wait.
-    async fn await_proxies(&self, challenge: &String) {
+    /// through any of them. Returns their last answers. The caller limits the wait.
+    async fn await_proxies(&self, challenge: &String) -> Vec<ProxyStatus> {
+        let has_challenge = |status: &ProxyStatus| {
+            status.challenges.contains(challenge)
+                || status.dns.as_ref().is_some_and(|dns| dns.texts.contains(challenge))
+        };
+
         loop {
             sleep(CHALLENGE_INTERVAL).await;
 
             let view = self.store.view();
             let nodes = listening_nodes(&view, &settings(&view));
             let answers = self.node_calls.proxies(&view, nodes).await;
-            if answers.iter().all(|(_, status)| status.challenges.contains(challenge)) {
-                return;
+            if answers.iter().all(|(_, status)| has_challenge(status)) {
+                return answers.into_iter().map(|(_, status)| status).collect();
             }
         }
     }

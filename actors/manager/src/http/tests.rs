@@ -20,6 +20,7 @@ use super::{
             LOCAL_STEPS_MAX, RunningSteps, WAIT_MAX, plan,
         },
         records::{self, SignedBy},
+        wildcards::DnsObstacle,
     },
     overview::renew,
     traits::{AcmeError, IssuedCertificate},
@@ -113,10 +114,80 @@ fn routed_host_gets_the_first_step_that_is_due() {
 
 /// ACME cannot validate these names. Any other host with only a `local()` certificate would get the step `Order`.
 #[test]
-fn wildcards_and_localhost_are_never_ordered() {
-    for host in ["*.a.test", "localhost", "a.localhost"] {
+fn names_under_localhost_are_never_ordered() {
+    for host in ["*.localhost", "localhost", "a.localhost"] {
         assert_eq!(PlanInputs::new().with_route(host, local()).started_steps(), [], "{host}");
     }
+}
+
+#[test]
+fn host_under_a_wildcard_orders_only_if_that_is_not_renewed() {
+    let overdue = HostCertificate {
+        renew_at: NOW - 24 * DAY,
+        expires_at: NOW + 6 * DAY,
+        next_attempt_at: NOW + 1,
+        ..trusted()
+    };
+    let short_lived =
+        HostCertificate { renew_at: NOW + HOUR, expires_at: NOW + 9 * HOUR, ..trusted() };
+
+    for (case, of_wildcard, expected) in [
+        ("trusted wildcard", trusted(), vec![]),
+        ("wildcard for a day", short_lived, vec![]),
+        ("wildcard without a certificate", local(), vec!["*.a.test", "b.a.test"]),
+        ("overdue wildcard", overdue, vec!["b.a.test"]),
+    ] {
+        let mut inputs =
+            PlanInputs::new().with_route("*.a.test", of_wildcard).with_route("b.a.test", local());
+        assert_eq!(inputs.started_hosts(), expected, "{case}");
+        assert_eq!(
+            renew(&mut inputs.store, "b.a.test", NOW).is_err(),
+            expected.is_empty(),
+            "{case}"
+        );
+    }
+
+    let mut without_route = PlanInputs::new().with_route("b.a.test", local());
+    without_route.store.put_state("*.a.test", &trusted()).unwrap();
+    assert_eq!(without_route.started_hosts(), ["b.a.test"]);
+}
+
+#[test]
+fn failed_validation_of_a_wildcard_is_not_followed_by_alpn() {
+    let mut stored = HostCertificate::default();
+    records::begin_attempt(&mut stored, String::new(), NOW);
+
+    let error = AcmeError { ends_order: true, ..AcmeError::new("no TXT record") };
+    records::record_failure(&mut stored, "*.a.test", &error, NOW);
+
+    assert!(!stored.continues_with_alpn && stored.next_attempt_at > NOW);
+}
+
+#[test]
+fn missing_delegation_is_checked_every_five_minutes() {
+    let mut stored = HostCertificate { account_key: "former".into(), ..local() };
+    let inputs = PlanInputs::new();
+    let account = CurrentAccount::of(&inputs.store, &acme_settings());
+
+    for now in [NOW, NOW + DAY, NOW + 2 * DAY] {
+        records::begin_delegation_check(&mut stored, account_key(&acme_settings()));
+        records::record_obstacle(&mut stored, "missing".into(), now);
+        assert_eq!(account.attempt_at(&stored, DIRECTORY), now + 5 * MINUTE);
+    }
+}
+
+#[test]
+fn authority_gets_one_try_a_day_if_the_leader_finds_no_delegation() {
+    let mut stored = local();
+    records::record_obstacle(&mut stored, "missing".into(), NOW);
+    records::record_obstacle(&mut stored, "missing".into(), NOW + HOUR);
+
+    assert!(DnsObstacle::NotDelegated.prevents_order(&stored, NOW + DAY - 1));
+    assert!(!DnsObstacle::NotDelegated.prevents_order(&stored, NOW + DAY));
+    assert!(DnsObstacle::PortOfService("dns".into()).prevents_order(&stored, NOW + DAY));
+
+    records::begin_attempt(&mut stored, String::new(), NOW + DAY);
+    assert!(DnsObstacle::NotDelegated.prevents_order(&stored, NOW + DAY + HOUR));
 }
 
 /// An ACME certificate stays until it expires, and a local certificate until an hour after its back-off has ended.
@@ -211,7 +282,7 @@ fn stuck_order_gets_its_attempts_whatever_came_before() {
         for _ in 0..8 {
             assert!(stored.order.is_some(), "after {attempts} earlier attempts");
             records::begin_attempt(&mut stored, String::new(), NOW);
-            records::record_failure(&mut stored, &AcmeError::new("lost"), NOW);
+            records::record_failure(&mut stored, "a", &AcmeError::new("lost"), NOW);
         }
 
         assert!(stored.order.is_none(), "after {attempts} earlier attempts");
@@ -240,13 +311,13 @@ fn request_during_an_attempt_gives_exactly_one_further_attempt() {
     let mut inputs =
         PlanInputs::new().with_route("a", HostCertificate { order: Some(order), ..local() });
 
-    renew(&mut inputs.store, "a").unwrap();
+    renew(&mut inputs.store, "a", NOW).unwrap();
     let mut stored: HostCertificate = inputs.store.state("a").unwrap();
-    records::record_failure(&mut stored, &refusal, NOW);
+    records::record_failure(&mut stored, "a", &refusal, NOW);
     assert_eq!(stored.next_attempt_at, NOW);
 
     records::begin_attempt(&mut stored, String::new(), NOW);
-    records::record_failure(&mut stored, &AcmeError::new("lost"), NOW);
+    records::record_failure(&mut stored, "a", &AcmeError::new("lost"), NOW);
     assert!(stored.next_attempt_at > NOW);
 }
 
@@ -265,7 +336,7 @@ fn orders_of_an_unreachable_host() -> Vec<String> {
         orders.push(format!("{} {}", (now - NOW) / MINUTE, if is_alpn { "alpn" } else { "http" }));
 
         let error = AcmeError { ends_order: true, ..AcmeError::new("refused") };
-        records::record_failure(&mut stored, &error, now);
+        records::record_failure(&mut stored, "a", &error, now);
         now = stored.next_attempt_at;
     }
     orders
@@ -285,7 +356,7 @@ fn authority_without_http_challenges_gets_an_order_with_alpn() {
     records::begin_attempt(&mut stored, String::new(), NOW);
 
     let error = AcmeError { ends_order: true, ..AcmeError::new("it does not offer HTTP-01") };
-    records::record_failure(&mut stored, &error, NOW);
+    records::record_failure(&mut stored, "a", &error, NOW);
 
     assert!(stored.continues_with_alpn);
 }

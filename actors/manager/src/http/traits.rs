@@ -67,10 +67,13 @@ pub trait HostAuthorities: Send + Sync {
         None
     }
 
+    /// Returns the TXT records of a name as this machine's resolver finds them; `None` if it gets no answer.
+    fn text_records<'a>(&'a self, name: &'a str) -> LocalBoxFuture<'a, Option<Vec<String>>>;
+
     /// Creates an account, and returns its credentials.
     fn register<'a>(&'a self, account: &'a AcmeAccount) -> AcmeFuture<'a, String>;
 
-    /// Creates an order for a new key, with the challenge TLS-ALPN-01 or else HTTP-01. `replaces`
+    /// Creates an order for a new key, with the challenge DNS-01 for a wildcard, and otherwise TLS-ALPN-01 or HTTP-01. `replaces`
     /// is the PEM of the certificate to renew, which the order names if the authority allows that.
     fn order<'a>(
         &'a self,

@@ -69,7 +69,8 @@ impl HttpRoutes for HttpRouteCalls {
         request: Request<RenewHostRequest>,
     ) -> Result<Response<RenewHostResponse>, Status> {
         let host = request.into_inner().host;
-        self.control.write(move |transaction| overview::renew(transaction, &host)).await?;
+        let now = self.control.now().seconds;
+        self.control.write(move |transaction| overview::renew(transaction, &host, now)).await?;
         Ok(Response::new(RenewHostResponse {}))
     }
 }

@@ -292,6 +292,7 @@ async fn start_ingress(
         ingress.keep_callers(&tree, worker);
         let http_table = http.channels.table.clone();
         ingress.keep_http_proxy(&tree, http);
+        ingress.answer_dns_challenges(&tree, received.clone());
         let (program, closed_ports) = ("/proc/self/exe".into(), ingress.closed_ports());
         let config = network::Config {
             cluster_id,

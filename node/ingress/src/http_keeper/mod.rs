@@ -187,7 +187,9 @@ impl HttpKeeper {
     /// Passes the status to the agent. An error is logged when it changes, not in every round.
     fn publish(&self, status: ProxyStatus) {
         let error = status.error.clone();
-        let before = self.channels.status.send_replace(status);
+        // That part belongs to the challenge server, which runs on the same thread.
+        let dns = self.channels.status.borrow().dns.clone();
+        let before = self.channels.status.send_replace(ProxyStatus { dns, ..status });
 
         if !error.is_empty() && before.error != error {
             tracing::warn!(error, "HTTP proxy has a problem, retrying");

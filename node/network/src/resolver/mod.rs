@@ -5,6 +5,7 @@
 pub(crate) mod control;
 mod ipv6_relay;
 mod loaded;
+mod lookup;
 mod message;
 mod server;
 mod shared_port;
@@ -40,6 +41,10 @@ use self::{
     control::{RESOLVER, ResolverStatus},
     ipv6_relay::Ipv6Relay,
     server::NameServer,
+};
+pub use self::{
+    lookup::text_records,
+    upstream::{read_frame, write_frame},
 };
 use crate::{kernel::namespace, logic::router::gateways, machine::Machine};
 

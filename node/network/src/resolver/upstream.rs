@@ -241,7 +241,15 @@ fn servers_for_host(mut of_spec: Vec<IpAddr>, sources: &NameSources) -> Vec<IpAd
     if !of_engine.is_empty() {
         return of_engine;
     }
+    servers_of_host()
+}
 
+/// Asks the host's own servers.
+pub(super) async fn ask_as_host(query: &[u8]) -> Result<Vec<u8>, ResponseCode> {
+    ask_in_turn(QuerySource::Host, query, &servers_of_host(), DnsTransport::Udp).await
+}
+
+fn servers_of_host() -> Vec<IpAddr> {
     let resolv_conf = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     let of_host = Vec::from_iter(settings(&resolv_conf, "nameserver").flat_map(str::parse));
     // Without any server in the file, the C library asks the local machine too.
@@ -332,12 +340,12 @@ async fn over_udp(socket: Socket, server: SocketAddr, query: &[u8]) -> io::Resul
 }
 
 /// Reads a message, which follows its length.
-pub(super) async fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+pub async fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut message = vec![0; stream.read_u16().await?.into()];
     stream.read_exact(&mut message).await.map(|_| message)
 }
 
-pub(super) async fn write_frame(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
+pub async fn write_frame(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
     let length = u16::try_from(message.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), message].concat()).await
 }

@@ -34,8 +34,7 @@ const CHALLENGED_HOST: usize = 2;
 
 /// The authority and its name server, on the machine of the client. Dropping it ends both.
 pub(crate) struct Pebble {
-    name_server: Child,
-    authority: Child,
+    processes: Vec<Child>,
 }
 
 impl Pebble {
@@ -49,14 +48,26 @@ impl Pebble {
             network.host(CHALLENGED_HOST)
         );
         let name_server = Self::spawn(network, folder, "pebble-challtestsrv", &flags);
-        let authority =
-            Self::spawn(network, folder, "pebble", "-config=config -dnsserver=127.0.0.1:8053");
-        Self { name_server, authority }
+        let mut pebble = Self::with_resolver(network, folder, "127.0.0.1:8053");
+        pebble.processes.push(name_server);
+        pebble
+    }
+
+    /// Starts only the authority, whose configuration is written.
+    pub(super) fn with_resolver(network: &Network, folder: &Path, address: &str) -> Self {
+        let flags = format!("-config=config -dnsserver={address}");
+
+        Self { processes: vec![Self::spawn(network, folder, "pebble", &flags)] }
+    }
+
+    /// Returns its root certificate, which it serves on its management port.
+    pub(super) fn root(network: &Network) -> String {
+        eventually("the authority", || curl(network, "https://127.0.0.1:15000/roots/0"))
     }
 
     /// Writes the configuration, and the certificate `own.crt` with which the authority serves its
     /// API.
-    fn write_config(network: &Network, folder: &Path) {
+    pub(super) fn write_config(network: &Network, folder: &Path) {
         let own = rcgen::generate_simple_self_signed([network.host(CLIENT)]).expect("a name");
         fs::write(folder.join("own.crt"), own.cert.pem()).expect("a file");
         fs::write(folder.join("own.key"), own.signing_key.serialize_pem()).expect("a file");
@@ -90,7 +101,7 @@ impl Pebble {
 impl Drop for Pebble {
     /// Kills and reaps both programs, which would otherwise outlive the test.
     fn drop(&mut self) {
-        for process in [&mut self.name_server, &mut self.authority] {
+        for process in &mut self.processes {
             if process.kill().is_ok() {
                 process.wait().ok();
             }
@@ -128,8 +139,8 @@ impl Browser {
 }
 
 /// Runs `curl` on the client without checking certificates, and returns its output.
-fn curl(hosts: &Hosts, line: &str) -> Result<String, String> {
-    let output = within(&hosts.network.file(CLIENT), || {
+fn curl(network: &Network, line: &str) -> Result<String, String> {
+    let output = within(&network.file(CLIENT), || {
         Command::new("curl").args(["-ksSf", "--noproxy", "*"]).args(line.split(' ')).output()
     });
     let output = output.expect("curl is installed");
@@ -146,8 +157,7 @@ fn certificate_is_issued_and_no_request_fails() {
     let mut hosts = Hosts::start();
     let folder = tempfile::tempdir().unwrap();
     let _pebble = Pebble::start(&hosts.network, folder.path());
-    // Pebble serves its root certificate on its management port.
-    let root = eventually("the authority", || curl(&hosts, "https://127.0.0.1:15000/roots/0"));
+    let root = Pebble::root(&hosts.network);
     let browser = Browser { network: hosts.network.clone(), root };
 
     create_web_service(hosts.manager());
@@ -210,7 +220,7 @@ fn obtain_certificate_without_port_80(hosts: &Hosts, browser: &Browser, folder: 
 
 fn proxy_speaks_http_2(hosts: &Hosts) {
     let line = format!("-i --resolve {HOST}:443:{} https://{HOST}", hosts.network.host(1));
-    assert_has(&curl(hosts, &line).expect("a page"), "HTTP/2 200");
+    assert_has(&curl(&hosts.network, &line).expect("a page"), "HTTP/2 200");
 }
 
 /// Requests a renewal, which uses HTTP-01 again, and waits until a proxy serves the new

@@ -6,6 +6,7 @@ mod features;
 pub(crate) mod https;
 mod one_machine;
 mod project;
+mod wildcards;
 mod without_manager;
 
 use std::{path::PathBuf, sync::Arc};

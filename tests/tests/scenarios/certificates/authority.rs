@@ -19,6 +19,7 @@ use actors::{
         AcmeAccount, AcmeError, AcmeFuture, HostAuthorities, IssuedCertificate, RenewalWindow,
     },
 };
+use futures_util::future::LocalBoxFuture;
 use protocol::swarm::{AcmeOrder, HttpIssuer};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
@@ -146,6 +147,11 @@ impl HostAuthorities for FakeAuthority {
     /// Takes every secret as valid for the whole run.
     fn validity(&self, _: &str, _: &str) -> Option<RangeInclusive<i64>> {
         Some(BEGINNING..=BEGINNING + 365 * DAY)
+    }
+
+    /// The leader has no resolver here, and so leaves the check of a wildcard to the authority.
+    fn text_records<'a>(&'a self, _: &'a str) -> LocalBoxFuture<'a, Option<Vec<String>>> {
+        Box::pin(async { None })
     }
 
     /// Accepts any account and records nothing, because the tests count only orders. The call can still get lost.

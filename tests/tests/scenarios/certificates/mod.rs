@@ -38,7 +38,7 @@ const FAILURES_MAX: usize = 5;
 /// How many orders an account may create in three hours.
 const ORDERS_MAX: usize = 300;
 
-const WORKING_HOSTS: [&str; 2] = ["a", "b"];
+const WORKING_HOSTS: [&str; 2] = ["a", "*.b"];
 const FAILING_HOSTS: [&str; 2] = [DEAD_HOST, LIMITED_HOST];
 
 /// An election takes longer than a write, so the writes of a leader end before the next leader

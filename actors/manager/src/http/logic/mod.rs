@@ -8,6 +8,7 @@ pub(super) mod account;
 pub(super) mod choice;
 pub(super) mod plan;
 pub(super) mod records;
+pub(super) mod wildcards;
 
 use actors_state::store::View;
 use protocol::{

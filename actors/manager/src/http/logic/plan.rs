@@ -15,6 +15,7 @@ use super::{
     account::CurrentAccount,
     choice::{self, CertificateSource, LOCAL},
     is_from_acme,
+    wildcards::covered_until,
 };
 
 /// How many steps that call an ACME authority run at once.
@@ -98,7 +99,11 @@ pub(in crate::http) fn plan<'v>(
                 let pem = secret.and_then(|secret| secret_pem(secret).ok()).unwrap_or_default();
                 schedule_copy(&stored, source, &pem, now)
             }
-            Some(source) => schedule_renewal(&stored, source, &account, now),
+            Some(source) => {
+                let orders_from =
+                    covered_until(view, host, &stored, |wildcard| sources.get(wildcard).cloned());
+                schedule_renewal(&stored, source, &account, orders_from, now)
+            }
             None => vec![schedule_removal(&stored)],
         };
 
@@ -124,6 +129,7 @@ fn schedule_renewal(
     stored: &HostCertificate,
     source: &CertificateSource,
     account: &CurrentAccount,
+    orders_from: i64,
     now: i64,
 ) -> Vec<ScheduledStep> {
     let mut steps = Vec::from_iter(schedule_change(stored, source, now));
@@ -137,7 +143,7 @@ fn schedule_renewal(
     steps.push(ScheduledStep { step: CertificateStep::SignLocally, due_at: sign_at });
 
     let CertificateSource::Acme { directory } = source else { return steps };
-    let order_at = account.attempt_at(stored, directory);
+    let order_at = account.attempt_at(stored, directory).max(orders_from);
     steps.push(ScheduledStep { step: CertificateStep::Order, due_at: order_at });
 
     if stored.issuer == *directory && stored.ask_at != NEVER_ASK {

@@ -7,7 +7,10 @@
 use std::ops::RangeInclusive;
 
 use actors_runtime::environment::stable_hash;
-use protocol::swarm::{AcmeOrder, HostCertificate, KeptCertificate};
+use protocol::{
+    http::wildcard::WildcardDomain,
+    swarm::{AcmeOrder, HostCertificate, KeptCertificate},
+};
 
 use super::{AT_ONCE, DAY, HOUR, MINUTE, NEVER_ASK, choice, is_from_acme};
 use crate::http::traits::{AcmeError, IssuedCertificate, RenewalWindow};
@@ -62,13 +65,8 @@ fn retry_at(stored: &HostCertificate, now: i64) -> i64 {
 /// Counts an attempt in advance, so that the attempt also counts if the leader is lost during it. The next leader then
 /// resumes an open order at once, but waits for the back-off before it creates a new order.
 pub(in crate::http) fn begin_attempt(stored: &mut HostCertificate, account_key: String, now: i64) {
-    // The ACME settings have changed, so the failures and the order of the old account no longer apply.
-    if stored.account_key != account_key {
-        stored.account_key = account_key;
-        stored.attempts = 0;
-        stored.order = None;
-        stored.continues_with_alpn = false;
-    }
+    use_account(stored, account_key);
+    stored.obstructed_since = 0;
 
     let has_order = stored.order.is_some();
     // A recorded failure sets a back-off. An open order without a back-off is from an attempt that is already counted.
@@ -85,6 +83,44 @@ pub(in crate::http) fn begin_attempt(stored: &mut HostCertificate, account_key: 
     stored.next_attempt_at = if has_order { AT_ONCE } else { retry_at(stored, now) };
 }
 
+/// If the ACME settings have changed, the failures and the order of the old account no longer apply.
+fn use_account(stored: &mut HostCertificate, account_key: String) {
+    if stored.account_key != account_key {
+        stored.account_key = account_key;
+        stored.attempts = 0;
+        stored.order = None;
+        stored.continues_with_alpn = false;
+    }
+}
+
+/// Has the nodes answer for a wildcard, until the result of its attempt is recorded.
+pub(in crate::http) fn begin_delegation_check(stored: &mut HostCertificate, account_key: String) {
+    use_account(stored, account_key);
+
+    stored.needs_dns_answers = true;
+    if stored.order.is_none() {
+        stored.is_attempt_requested = false;
+    }
+}
+
+/// Records why the authority was not asked for a wildcard. That has cost it nothing, so the pause does not grow.
+pub(in crate::http) fn record_obstacle(
+    stored: &mut HostCertificate,
+    explanation: String,
+    now: i64,
+) {
+    // An operator may have corrected the cause during the check.
+    let pause = if stored.is_attempt_requested { 0 } else { VALIDATION_PAUSE };
+
+    stored.next_attempt_at = (now + pause).max(validations_allowed_at(stored, 1));
+    stored.last_error = explanation;
+    stored.is_attempt_requested = false;
+    stored.needs_dns_answers = false;
+    if stored.obstructed_since == 0 {
+        stored.obstructed_since = now;
+    }
+}
+
 /// Stores a new order, so that proxies get its challenge and a new leader resumes it at once.
 pub(in crate::http) fn record_open_order(stored: &mut HostCertificate, order: AcmeOrder) {
     stored.order = Some(order);
@@ -93,7 +129,14 @@ pub(in crate::http) fn record_open_order(stored: &mut HostCertificate, order: Ac
 }
 
 /// Records a failed attempt, and schedules the next attempt. Drops the open order unless it is worth resuming.
-pub(in crate::http) fn record_failure(stored: &mut HostCertificate, error: &AcmeError, now: i64) {
+pub(in crate::http) fn record_failure(
+    stored: &mut HostCertificate,
+    host: &str,
+    error: &AcmeError,
+    now: i64,
+) {
+    stored.needs_dns_answers = false;
+
     let order = stored.order.as_ref();
     let has_used_alpn = order.map_or(stored.continues_with_alpn, |order| order.is_alpn);
     // An order that is stuck must not keep the host from a new one.
@@ -116,7 +159,8 @@ pub(in crate::http) fn record_failure(stored: &mut HostCertificate, error: &Acme
     stored.last_error = text.chars().take(ERROR_CHARS_MAX).collect();
 
     // Some authorities never fail a validation, and some offer no HTTP-01, so that no order is stored at all.
-    let gives_up_http = !has_used_alpn && (error.ends_order || is_stuck);
+    let has_used_http = !has_used_alpn && WildcardDomain::of(host).is_none();
+    let gives_up_http = has_used_http && (error.ends_order || is_stuck);
     stored.continues_with_alpn =
         gives_up_http && error.retry_after == 0 && validations_allowed_at(stored, 1) <= now;
 
@@ -163,6 +207,7 @@ pub(in crate::http) fn record_issued(
             stored.next_attempt_at = now + pause;
             stored.ask_at = now;
             stored.is_attempt_requested = false;
+            stored.needs_dns_answers = false;
             stored.attempts = 0;
             stored.order = None;
             stored.last_error.clear();

@@ -3,10 +3,16 @@
 //! The *local authority* is the cluster's own signer for hosts, which browsers do not trust. A `directory` is the URL
 //! that identifies an ACME authority.
 
-use actors_sessions::ingress::logic::http::{secret_pem, standing_in_wildcard};
-use actors_state::{api::Error, store::Transaction};
+use actors_sessions::ingress::logic::http::{is_trusted, secret_pem, standing_in_wildcard};
+use actors_state::{
+    api::Error,
+    store::{Transaction, View},
+};
 use protocol::{
-    http::authority::{is_staging, short_name},
+    http::{
+        authority::{is_staging, short_name},
+        wildcard::{WildcardDomain, wildcard_over},
+    },
     remedy,
     swarm::{HostCertificate, HttpRoute, HttpRouteStatus, RouteReason},
 };
@@ -18,6 +24,7 @@ use crate::http::logic::{
     choice::{self, CertificateSource, LOCAL},
     is_from_acme,
     records::validations_allowed_at,
+    wildcards::{covered_until, delegation_records},
 };
 
 /// How long before its expiry the certificate in a secret is reported as a problem.
@@ -79,28 +86,30 @@ impl OverviewSources<'_> {
         route: &HttpRoute,
     ) {
         let stored: HostCertificate = self.view.state(&route.host).unwrap_or_default();
-        status.served = served_name(&stored);
-        status.issuer =
-            if is_from_acme(&stored) { "acme".to_owned() } else { served_name(&stored) };
-        status.expires_at = stored.expires_at;
-
-        let wildcard = self.standing_in(route, &stored);
-        if let Some(wildcard) = wildcard {
-            status.served = wildcard.tls.clone();
-            status.issuer = wildcard.tls.clone();
-            let expires_at =
-                self.proxy_statuses().find_map(|proxy| proxy.expiries.get(&route.host));
-            status.expires_at = expires_at.copied().unwrap_or_default();
-        }
+        let of_wildcard = standing_in_wildcard(route, &stored)
+            .and_then(|host| self.view.state(&host))
+            .filter(is_trusted);
+        let served = of_wildcard.as_ref().unwrap_or(&stored);
+        status.served = served_name(served);
+        status.issuer = if is_from_acme(served) { "acme".to_owned() } else { served_name(served) };
+        status.expires_at = served.expires_at;
 
         let source = CertificateSource::of(route, &self.settings);
+        let is_ordered = matches!(source, CertificateSource::Acme { .. });
+        if is_ordered && is_covered(self.view, &route.host, &stored, self.now) {
+            return;
+        }
+
         let problem = match &source {
             CertificateSource::Acme { directory } => {
                 let account = CurrentAccount::of(self.view, &self.settings);
                 status.next_attempt_at = account.attempt_at(&stored, directory).max(self.now);
+                if let Some(domain) = WildcardDomain::of(&route.host) {
+                    status.dns_records = delegation_records(self.view, &self.settings, domain);
+                }
                 order_problem(&stored, directory)
             }
-            CertificateSource::Fallback if wildcard.is_some() => None,
+            CertificateSource::Fallback if of_wildcard.is_some() => None,
             CertificateSource::Fallback => self.problem_without_acme(&stored, &route.host),
             CertificateSource::Local | CertificateSource::Secret { .. } => None,
         };
@@ -119,20 +128,11 @@ impl OverviewSources<'_> {
         status.awaited = source.issuer().filter(is_missing).map(issuer_name).unwrap_or_default();
     }
 
-    /// Returns the route with a wildcard whose secret serves a host until it has a trusted certificate.
-    fn standing_in(&self, route: &HttpRoute, stored: &HostCertificate) -> Option<&HttpRoute> {
-        let wildcard = standing_in_wildcard(route, stored)?;
-        let mut routes = self.view.services().flat_map(|service| &service.spec.http);
-        routes.find(|other| other.host == wildcard && other.secret().is_some())
-    }
-
     /// Returns the problem to show for a host for which no ACME certificate is ordered. Names under `localhost` have no
     /// problem, because a local certificate is expected there.
     fn problem_without_acme(&self, stored: &HostCertificate, host: &str) -> Option<String> {
         let cause = if protocol::http::is_under_localhost(host) {
             return None;
-        } else if host.starts_with('*') {
-            "a wildcard needs tls=secret:NAME"
         } else if !self.settings.acme.is_empty() {
             "no public authority signs a private name; use tls=local or tls=secret:NAME"
         } else if is_from_acme(stored) {
@@ -149,6 +149,10 @@ impl OverviewSources<'_> {
             ))
         }
     }
+}
+
+fn is_covered(view: &View, host: &str, stored: &HostCertificate, now: i64) -> bool {
+    covered_until(view, host, stored, |wildcard| choice::source_of(view, wildcard)) > now
 }
 
 /// Returns the name of an issuer for operators.
@@ -181,7 +185,7 @@ fn order_problem(stored: &HostCertificate, directory: &str) -> Option<String> {
 }
 
 /// Makes the renewal of a host's certificate due at once. The certificate loop then carries it out.
-pub fn renew(transaction: &mut Transaction, host: &str) -> Result<(), Error> {
+pub fn renew(transaction: &mut Transaction, host: &str, now: i64) -> Result<(), Error> {
     let host = host.to_ascii_lowercase();
     let mut stored: HostCertificate = transaction.state(&host).unwrap_or_default();
 
@@ -200,6 +204,12 @@ pub fn renew(transaction: &mut Transaction, host: &str) -> Result<(), Error> {
             )));
         }
         Some(CertificateSource::Fallback | CertificateSource::Local) => LOCAL.to_owned(),
+        Some(CertificateSource::Acme { .. }) if is_covered(transaction, &host, &stored, now) => {
+            let renewal = remedy::renew_certificate(wildcard_over(&host).unwrap_or_default());
+            return Err(Error::FailedPrecondition(format!(
+                "{host} uses the certificate of a wildcard: run {renewal}"
+            )));
+        }
         Some(CertificateSource::Acme { directory }) => directory,
     };
 

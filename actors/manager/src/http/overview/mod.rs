@@ -183,6 +183,9 @@ impl<'a> OverviewSources<'a> {
             if !proxy.error.is_empty() {
                 warnings.push(format!("HTTP on node {node}: {:.300}", proxy.error));
             }
+            if let Some(dns) = proxy.dns.as_ref().filter(|dns| !dns.error.is_empty()) {
+                warnings.push(format!("DNS for wildcards on node {node}: {:.300}", dns.error));
+            }
             if !proxy.balancer_without_header.is_empty() {
                 warnings.push(format!(
                     "HTTP on node {node}: {:.45} is refused, because it sends no PROXY header; turn \

@@ -2,16 +2,21 @@
 //!
 //! A *host* is the domain name in an HTTP route, and not a machine.
 
-use std::{cell::LazyCell, collections::BTreeMap, mem};
+use std::{cell::LazyCell, collections::BTreeMap};
 
 use actors_state::store::View;
 use protocol::{
     defaults::SHARED_NAME_LABEL,
-    http::authority::is_staging,
+    http::{
+        authority::is_staging,
+        wildcard::{WildcardDomain, wildcard_over},
+    },
     objects::Secret,
     pem_file::{PemError, PemFile},
     swarm::{HostCertificate, HttpHost, HttpRoute},
 };
+
+use super::dns_challenges::dns_texts;
 
 /// The size limit for a certificate chain with its private key. The chains and keys of all hosts must fit one message.
 pub const PEM_BYTES_MAX: usize = 12 << 10;
@@ -70,16 +75,19 @@ pub fn secret_pem(secret: &Secret) -> Result<String, UnusableSecret> {
     Ok(pem)
 }
 
-/// Returns the wildcard host whose secret, if it has one, serves a route with `tls=auto`. A name that a wildcard has
+/// Whether the served certificate is from a secret, or from an authority that does not sign only for tests.
+pub fn is_trusted(stored: &HostCertificate) -> bool {
+    !stored.issuer.is_empty() && !is_staging(&stored.issuer)
+}
+
+/// Returns the wildcard host whose certificate, if that is trusted, serves a route with `tls=auto`. A name that a wildcard has
 /// served keeps that certificate until it has a trusted one of its own.
 pub fn standing_in_wildcard(route: &HttpRoute, stored: &HostCertificate) -> Option<String> {
-    let is_trusted = !stored.issuer.is_empty() && !is_staging(&stored.issuer);
-    if is_trusted || route.is_signed_locally() {
+    if is_trusted(stored) || route.is_signed_locally() {
         return None;
     }
 
-    let (_, parent) = route.host.split_once('.')?;
-    Some(format!("*.{parent}"))
+    wildcard_over(&route.host)
 }
 
 /// Returns the certificate of each host that these routes serve over TLS. It comes from the secret that the
@@ -93,14 +101,14 @@ pub(super) fn host_entries<'r>(
     let secrets = LazyCell::new(|| newest_secrets(view));
 
     let secret_pem_of = |name| secrets.get(name).and_then(|secret| secret_pem(secret).ok());
-    // If the newest secret is unusable, the wildcard keeps the certificate that it has served.
-    let wildcard_pem = |wildcard: &'r HttpRoute| {
-        let name = wildcard.secret()?;
-        let served = || view.state::<HostCertificate>(&wildcard.host).map(|stored| stored.pem);
-        secret_pem_of(name).or_else(served).filter(|pem| !pem.is_empty())
-    };
     let routes: BTreeMap<_, _> =
         routes.filter(|route| route.has_tls()).map(|route| (&*route.host, route)).collect();
+    // What a wildcard has served stays in use if its newest secret is unusable, and after its route is removed.
+    let wildcard_pems = |wildcard: String| {
+        let secret = routes.get(&*wildcard).and_then(|&route| route.secret());
+        let served = view.state(&wildcard).filter(is_trusted).map(|stored| stored.pem);
+        [secret.and_then(secret_pem_of), served]
+    };
 
     let mut hosts = BTreeMap::new();
     for (&host, route) in &routes {
@@ -113,14 +121,17 @@ pub(super) fn host_entries<'r>(
                 entry.earlier_pem = stored.pem;
             }
         } else {
-            let of_wildcard =
-                standing_in_wildcard(route, &stored).and_then(|host| routes.get(&*host));
-
-            entry.pem = stored.pem;
-            if let Some(pem) = of_wildcard.and_then(|wildcard| wildcard_pem(wildcard)) {
-                entry.earlier_pem = mem::replace(&mut entry.pem, pem);
+            if WildcardDomain::of(host).is_some() {
+                entry.dns_texts = dns_texts(view, route, &stored);
+            } else if let Some(order) = &stored.order {
+                entry.challenge.clone_from(&order.challenge);
             }
-            entry.challenge = stored.order.unwrap_or_default().challenge;
+
+            let of_wildcard =
+                standing_in_wildcard(route, &stored).map(wildcard_pems).unwrap_or_default();
+            let mut best_first = of_wildcard.into_iter().flatten().chain([stored.pem]);
+            entry.pem = best_first.next().unwrap_or_default();
+            entry.earlier_pem = best_first.find(|pem| *pem != entry.pem).unwrap_or_default();
         }
         hosts.insert(host.to_owned(), entry);
     }
@@ -135,7 +146,11 @@ mod tests {
 
     #[test]
     fn name_under_a_wildcard_keeps_its_certificate_while_the_secret_is_unusable() {
-        let served = HostCertificate { pem: "served chain".to_owned(), ..Default::default() };
+        let served = HostCertificate {
+            pem: "served chain".to_owned(),
+            issuer: "secret:damaged".to_owned(),
+            ..Default::default()
+        };
         let mut store = Transaction::begin(&View::default());
         store.put_state("*.example.com", &served).unwrap();
         let texts = ["host=*.example.com,tls=secret:damaged", "host=a.example.com"];

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, mem};
 
 use actors_state::store::{Changes, View, state_key};
 use protocol::{
+    http::wildcard::WildcardDomain,
     id::ServiceId,
     objects::Service,
     swarm::{HostCertificate, HttpService, HttpTable, HttpUpdate},
@@ -62,6 +63,13 @@ impl ClusterTable {
         let changes_certificate =
             changes.resources.keys().any(|id| state_key::<HostCertificate>(id).is_some());
         self.are_hosts_outdated |= changes_certificate || !changes.secrets.is_empty();
+
+        // The settings and all services decide whether the nodes answer for wildcards.
+        if !changes.clusters.is_empty() || !changes.services.is_empty() {
+            self.are_hosts_outdated |=
+                self.table.hosts.keys().any(|host| WildcardDomain::of(host).is_some());
+        }
+
         // The settings select the listening nodes by a constraint, so a changed node can change the
         // selection.
         self.are_settings_outdated |= !changes.nodes.is_empty() || !changes.clusters.is_empty();
