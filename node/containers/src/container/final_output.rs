@@ -23,9 +23,12 @@ impl TaskContainer {
             return None;
         }
 
-        // The engine may need long. Meanwhile, no task may take the container over, and its secrets must be gone.
+        // The engine may need long. Meanwhile, no task may take the container over.
         self.node.closing_tasks.borrow_mut().insert(self.task.id.clone());
-        self.delete_payloads().ok();
+        // As in `remove`, only a container with journals keeps its secrets until it has stopped.
+        if !self.may_have_journals() {
+            self.delete_payloads().ok();
+        }
 
         match self.stop_and_open_log().await {
             Ok(output) => output,

@@ -54,7 +54,7 @@ pub(crate) struct RunInProject {
     /// Set an environment variable (NAME=VALUE), or pass on that of this process (NAME)
     #[arg(short, long, value_parser = value::variable)]
     env: Vec<String>,
-    /// Remove the container and its logs when it has ended. Without this flag, they are removed after an hour
+    /// Remove the container when it has ended, instead of an hour later. Only the output of a detached run is kept, for `logs --since`
     #[arg(long)]
     rm: bool,
     /// Service, as the compose file names it, then the command and its arguments
