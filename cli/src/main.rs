@@ -37,6 +37,7 @@ mod routes;
 mod servers;
 mod service;
 mod several;
+mod sharing;
 mod signals;
 mod stack;
 mod status;

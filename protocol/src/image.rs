@@ -4,6 +4,9 @@
 /// The image name of tasks without a container.
 pub const HOST: &str = "host";
 
+/// What a deployer reads in place of the credentials for a registry. Real ones are Base64, and never look like this.
+pub const CREDENTIALS_STAND_IN: &str = "(stored credentials)";
+
 /// Whether a task runs a command directly on its machine instead of a container. Docker's command
 /// line adds a tag to every name. An empty name means the same.
 pub fn is_host(image: &str) -> bool {

@@ -1,8 +1,6 @@
 //! Whose the output of a task is once that task is removed, and which of these logs a client selects.
 
 use crate::{
-    compose_container::PROJECT_LABEL,
-    facts::labels::NAMESPACE_LABEL,
     objects::Node,
     release::{NodeProgram, ReleaseAge},
     swarm::{KeptLogSelector, LogOrigin},
@@ -12,9 +10,6 @@ use crate::{
 impl LogOrigin {
     pub fn of(task: &Task) -> Self {
         let service = task.service_annotations.as_ref();
-        let stack = service.and_then(|service| service.labels.get(NAMESPACE_LABEL));
-        // The job of a one-off run is in no stack.
-        let project_of_run = || task.container()?.labels.get(PROJECT_LABEL);
 
         Self {
             task_id: task.id.clone(),
@@ -22,7 +17,7 @@ impl LogOrigin {
             service_id: task.service_id.clone(),
             service_name: service.map(|service| service.name.clone()).unwrap_or_default(),
             slot: task.slot,
-            project: stack.or_else(project_of_run).cloned().unwrap_or_default(),
+            project: task.owning_project().unwrap_or_default().to_owned(),
         }
     }
 

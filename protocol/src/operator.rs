@@ -9,7 +9,10 @@ use bytes::Bytes;
 use prost::Message;
 use prost_types::Any;
 
-use crate::{swarm, wire};
+use crate::{
+    swarm::{self, OperatorGrants},
+    wire,
+};
 
 /// The kind of these resources.
 pub const KIND: &str = "swarm.operator";
@@ -19,6 +22,9 @@ pub const UNIT: &str = "swarm-operator";
 
 /// The start of the name of such a resource. Resources of all kinds share their names.
 const NAME_PREFIX: &str = "operator.";
+
+/// The start of the stored role of a limited operator. Release 0.6 knows no such role, and so does not give it all projects.
+const LIMITED_PREFIX: &str = "limited-";
 
 const TYPE_URL: &str = "swarm.v1.Operator";
 
@@ -64,6 +70,8 @@ pub struct Operator {
     pub role: OperatorRole,
     /// Its key, as a `SubjectPublicKeyInfo` in DER.
     pub public_key: Bytes,
+    /// `None` if it may use all projects. Otherwise it is *limited*.
+    pub grants: Option<OperatorGrants>,
 }
 
 /// Returns the name of the resource of an operator.
@@ -76,15 +84,27 @@ impl Operator {
     pub fn of(resource: &wire::Resource) -> Option<Self> {
         let name = resource.annotations.as_ref()?.name.strip_prefix(NAME_PREFIX)?.to_owned();
         let payload = resource.payload.as_ref().filter(|it| it.type_url == TYPE_URL)?;
-        let swarm::Operator { role, public_key } = swarm::Operator::decode(&*payload.value).ok()?;
-        let operator = Self { name, role: OperatorRole::named(&role)?, public_key };
+        let swarm::Operator { role, public_key, grants } =
+            swarm::Operator::decode(&*payload.value).ok()?;
+
+        let role = match grants {
+            Some(_) => OperatorRole::named(role.strip_prefix(LIMITED_PREFIX)?)
+                .filter(|role| *role < OperatorRole::Admin)?,
+            None => OperatorRole::named(&role)?,
+        };
+        let operator = Self { name, role, public_key, grants };
         (resource.kind == KIND).then_some(operator)
     }
 
     /// Returns its resource, without an ID.
     pub fn to_resource(&self) -> wire::Resource {
-        let (role, public_key) = (self.role.to_string(), self.public_key.clone());
-        let value = swarm::Operator { role, public_key }.encode_to_vec();
+        let prefix = if self.grants.is_some() { LIMITED_PREFIX } else { "" };
+        let stored = swarm::Operator {
+            role: format!("{prefix}{}", self.role),
+            public_key: self.public_key.clone(),
+            grants: self.grants.clone(),
+        };
+        let value = stored.encode_to_vec();
         let name = resource_name(&self.name);
         wire::Resource {
             annotations: Some(wire::Annotations { name, ..Default::default() }),
@@ -102,7 +122,12 @@ mod tests {
     use super::*;
 
     fn alice() -> Operator {
-        Operator { name: "alice".into(), role: OperatorRole::Deployer, public_key: "key".into() }
+        Operator {
+            name: "alice".into(),
+            role: OperatorRole::Deployer,
+            public_key: "key".into(),
+            grants: None,
+        }
     }
 
     #[test]
@@ -110,6 +135,17 @@ mod tests {
         let resource = alice().to_resource();
         assert_eq!(Operator::of(&resource), Some(alice()));
         assert_eq!(Operator::of(&wire::Resource { kind: "other".into(), ..resource }), None);
+    }
+
+    #[test]
+    fn limited_operator_has_a_role_that_the_last_release_refuses() {
+        let grants = Some(OperatorGrants { projects: vec!["shop".into()], ..Default::default() });
+        let limited = Operator { grants, ..alice() };
+        let resource = limited.to_resource();
+
+        let stored = swarm::Operator::decode(&*resource.payload.as_ref().unwrap().value).unwrap();
+        assert_eq!(OperatorRole::named(&stored.role), None);
+        assert_eq!(Operator::of(&resource), Some(limited));
     }
 
     proptest! {

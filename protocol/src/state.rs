@@ -7,9 +7,9 @@ use prost::Message;
 use crate::swarm::{
     BackupImport, BackupSet, BackupSettings, BackupSnapshot, CopyRecord, FolderOriginal,
     HostCertificate, HttpIssuer, LostHistory, MountedFiles, NotificationLedger,
-    NotificationSettings, ProjectCommand, ProjectData, ProjectRecord, RestoreJob, ServiceImages,
-    Stack, StackPart, StackPlaces, StackRestrictions, StoredImage, UnfinishedRestore,
-    VolumeBinding, VolumeMove, VolumeRecord,
+    NotificationSettings, ObjectSharing, ProjectCommand, ProjectData, ProjectRecord, RestoreJob,
+    ServiceImages, Stack, StackPart, StackPlaces, StackRestrictions, StoredImage,
+    UnfinishedRestore, VolumeBinding, VolumeMove, VolumeRecord,
 };
 
 /// The beginning of the kinds, names and IDs of the resources that hold typed state.
@@ -75,6 +75,10 @@ impl State for NotificationLedger {
 
 impl State for NotificationSettings {
     const KIND: &'static str = "swarm.state.notification-settings";
+}
+
+impl State for ObjectSharing {
+    const KIND: &'static str = "swarm.state.sharing";
 }
 
 impl State for ProjectCommand {

@@ -56,6 +56,7 @@ impl OperatorContext {
             name: name.to_owned(),
             role,
             public_key: key.subject_public_key_info().into(),
+            grants: None,
         };
         Ok((
             Self {

@@ -7,6 +7,7 @@ use protocol::{
     swarm::{
         GetDistributionRequest, ImageList, ImageRequest, StoredImage,
         cluster_images_client::ClusterImagesClient, images_client::ImagesClient,
+        sharing_client::SharingClient,
     },
     wire::{Platform, ServiceSpec, task_spec::Runtime},
 };
@@ -27,6 +28,11 @@ impl Client {
     /// Returns a client for the images that the cluster keeps itself.
     pub fn images(&self) -> ClusterImagesClient<Channel> {
         ClusterImagesClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    /// Returns a client for the objects that projects share.
+    pub fn sharing(&self) -> SharingClient<Channel> {
+        SharingClient::new(self.channel.clone())
     }
 
     /// Returns the images of the cluster that a request selects. The default request selects all.

@@ -110,7 +110,16 @@ impl Stack {
 impl StackService {
     /// Takes the spec and the conditions of the dependencies from a prepared service.
     fn adopt(&mut self, prepared: &swarm::StackService) {
+        let own_credentials =
+            self.spec.container().and_then(|container| container.pull_options.clone());
         self.spec = prepared.spec.clone().unwrap_or_default();
+
+        // A response to a deployer hides all credentials, including those that it has sent.
+        if own_credentials.is_some()
+            && let Some(container) = self.spec.container_mut()
+        {
+            container.pull_options = own_credentials;
+        }
 
         for (dependency, condition) in &mut self.depends_on {
             let number = prepared.depends_on.get(dependency).copied().unwrap_or_default();

@@ -9,6 +9,7 @@ mod lock;
 mod membership;
 mod notifications;
 mod operator;
+mod operator_grants;
 mod page;
 #[cfg(test)]
 mod tests;

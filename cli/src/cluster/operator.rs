@@ -7,20 +7,25 @@ use protocol::{
     address::Address,
     error_code::ErrorCode,
     operator::{KIND, Operator, OperatorRole},
+    swarm::OperatorGrants,
     wire::{
         Annotations, CreateExtensionRequest, CreateResourceRequest, ListNodesRequest,
-        ListResourcesRequest, NodeRole, RemoveResourceRequest, Resource, list_nodes_request,
-        list_resources_request,
+        ListResourcesRequest, NodeRole, RemoveResourceRequest, Resource, UpdateResourceRequest,
+        list_nodes_request, list_resources_request,
     },
 };
 use serde_json::json;
 use swarm_client::convergence::unreachable;
 use swarm_client::{
     Client, Error, context::OperatorContext, error::reason, object::node::hostname,
+    retry::retry_on_conflict,
 };
 use tonic::Code;
 
-use super::join_token::rotated;
+use super::{
+    join_token::rotated,
+    operator_grants::{GrantEdits, GrantFlags},
+};
 use crate::{
     annotations,
     connection::Connection,
@@ -57,6 +62,18 @@ pub(crate) enum OperatorCommand {
         #[arg(required = true)]
         names: Vec<String>,
     },
+    /// Change the projects, hosts and ports of an operator; its credential file stays valid
+    Update(UpdateOperator),
+}
+
+/// `cluster operator update`.
+#[derive(Args)]
+#[command(after_help = "--project, --host and --port replace their whole list.")]
+pub(crate) struct UpdateOperator {
+    /// Name of the operator
+    name: String,
+    #[command(flatten)]
+    edits: GrantEdits,
 }
 
 /// `cluster operator create`.
@@ -68,6 +85,8 @@ pub(crate) struct CreateOperator {
     /// Role: admin, deployer (may deploy services that have no access to their nodes) or viewer
     #[arg(long, value_parser = role)]
     role: OperatorRole,
+    #[command(flatten)]
+    grants: GrantFlags,
     /// File to create [default: NAME.json]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -99,13 +118,14 @@ pub(super) async fn run(command: OperatorCommand, connection: &Connection) -> Re
     match command {
         OperatorCommand::Create(flags) => create(client, flags).await,
         OperatorCommand::Ls { quiet, format } => print(&list(client).await?, quiet, format),
+        OperatorCommand::Update(flags) => {
+            retry_on_conflict(async || update(client, &flags).await).await?;
+            text::print_line(flags.name)
+        }
         OperatorCommand::Remove { names } => {
             let all = list(client).await?;
             several::for_each(names, async |name| {
-                let found =
-                    all.iter().find(|(operator, _)| operator.name.eq_ignore_ascii_case(&name));
-                let (_, resource) =
-                    found.ok_or_else(|| Error::usage(format!("operator {name} not found")))?;
+                let (_, resource) = find(&all, &name)?;
                 client
                     .control
                     .remove_resource(RemoveResourceRequest { resource_id: resource.id.clone() })
@@ -115,6 +135,30 @@ pub(super) async fn run(command: OperatorCommand, connection: &Connection) -> Re
             .await
         }
     }
+}
+
+fn find<'a>(
+    all: &'a [(Operator, Resource)],
+    name: &str,
+) -> Result<&'a (Operator, Resource), Error> {
+    let found = all.iter().find(|(operator, _)| operator.name.eq_ignore_ascii_case(name));
+
+    found.ok_or_else(|| Error::usage(format!("operator {name} not found")))
+}
+
+async fn update(client: &mut Client, flags: &UpdateOperator) -> Result<(), Error> {
+    let all = list(client).await?;
+    let (present, resource) = find(&all, &flags.name)?;
+    let grants = flags.edits.apply(present.role, present.grants.clone())?;
+
+    let request = UpdateResourceRequest {
+        resource_id: resource.id.clone(),
+        resource_version: resource.meta.and_then(|meta| meta.version),
+        annotations: None,
+        payload: Operator { grants, ..present.clone() }.to_resource().payload,
+    };
+    client.control.update_resource(request).await?;
+    Ok(())
 }
 
 async fn list(client: &mut Client) -> Result<Vec<(Operator, Resource)>, Error> {
@@ -136,18 +180,37 @@ fn print(all: &[(Operator, Resource)], quiet: bool, format: Format) -> Result<()
         return text::print(&Page::of_lines(all.iter().map(|(operator, _)| &operator.name)));
     }
     if format == Format::Json {
-        let shown = all.iter().map(|(Operator { name, role, .. }, resource)| {
+        let shown = all.iter().map(|(Operator { name, role, grants, .. }, resource)| {
             let created = resource.meta.and_then(|meta| meta.created_at).map(|at| at.to_string());
-            json!({ "id": resource.id, "name": name, "role": role.name(), "created_at": created })
+            let OperatorGrants { projects, hosts, ports } = grants.clone().unwrap_or_default();
+            json!({
+                "id": resource.id,
+                "name": name,
+                "role": role.name(),
+                "created_at": created,
+                "all_projects": grants.is_none(),
+                "projects": projects,
+                "hosts": hosts,
+                "ports": ports,
+            })
         });
         return json::print(&Vec::from_iter(shown));
     }
-    let mut table = Table::new(&["Name", "Role", "Created"]);
+    let mut table = Table::new(&["Name", "Role", "Created", "Projects", "Hosts", "Ports"]);
     for (operator, resource) in all {
+        let [projects, hosts, ports] = match &operator.grants {
+            Some(grants) => {
+                [&grants.projects, &grants.hosts, &grants.ports].map(|list| list.join(","))
+            }
+            None => ["(all)"; 3].map(str::to_owned),
+        };
         table.row(&[
             &operator.name,
             operator.role.name(),
             &annotations::age(resource.meta.as_ref()),
+            &projects,
+            &hosts,
+            &ports,
         ]);
     }
     text::print(&table.align(Layout::LIST))
@@ -172,7 +235,8 @@ async fn managers(client: &mut Client) -> Result<Vec<String>, Error> {
 
 /// The file comes first: an operator without its key would be of no use.
 async fn create(client: &mut Client, flags: CreateOperator) -> Result<(), Error> {
-    let CreateOperator { name, role, output, manager } = flags;
+    let CreateOperator { name, role, grants, output, manager } = flags;
+    let grants = grants.of_new_operator(role)?;
     let path = output.unwrap_or_else(|| format!("{name}.json").into());
     let managers = if manager.is_empty() { managers(client).await? } else { manager };
     let root = rotated(client, None).await?.root_ca.unwrap_or_default().ca_cert;
@@ -189,7 +253,7 @@ async fn create(client: &mut Client, flags: CreateOperator) -> Result<(), Error>
             reason(&error)
         ))
     })?;
-    match store(client, &operator).await.map_err(uncertain) {
+    match store(client, &Operator { grants, ..operator }).await.map_err(uncertain) {
         Ok(()) => {}
         Err(Ok(why)) => {
             return Err(Error::Failed(format!(

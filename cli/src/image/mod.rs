@@ -18,7 +18,7 @@ use clap::Subcommand;
 use protocol::{
     cluster_image::PREFIX,
     image::ImageReference,
-    swarm::{ImageRequest, StoredImage},
+    swarm::{ImageRequest, SharedKind, StoredImage},
 };
 use swarm_client::{Client, Error};
 
@@ -30,7 +30,7 @@ use self::{
 use crate::{
     connection::Connection,
     output::Format,
-    permissions, several,
+    permissions, several, sharing,
     text::{self, Page},
 };
 
@@ -50,6 +50,9 @@ pub(crate) enum Command {
         source: String,
         /// NAME[:TAG] in the cluster [default: the name of the source image]
         name: Option<String>,
+        /// Project that owns the image; an operator who has only some projects must name one
+        #[arg(long, value_name = "NAME")]
+        project: Option<String>,
         /// Show no progress
         #[arg(short, long)]
         quiet: bool,
@@ -61,6 +64,8 @@ pub(crate) enum Command {
         #[arg(required = true)]
         images: Vec<String>,
     },
+    #[command(flatten)]
+    Sharing(sharing::Command),
 }
 
 /// Runs an image command.
@@ -68,7 +73,11 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     let mut client = connection.open().await?;
     match command {
         Command::Ls { format } => listing::print(&client, format).await,
-        Command::Push { source, name, quiet } => push(&mut client, source, name, quiet).await,
+        Command::Push { source, name, project, quiet } => {
+            let pusher = Pusher::new(&mut client, &project.unwrap_or_default(), quiet).await?;
+            push(&mut client, &pusher, source, name).await
+        }
+        Command::Sharing(command) => sharing::run(SharedKind::SharedImage, command, &client).await,
         Command::Remove { images } => {
             check_removals(&client, &images).await?;
             several::for_each(images, async |image| remove(&client, &image).await).await
@@ -128,11 +137,10 @@ pub(crate) fn stored_name(image: &str) -> StoredName {
 /// images of an archive get all names that the archive records.
 async fn push(
     client: &mut Client,
+    pusher: &Pusher,
     source: String,
     name: Option<String>,
-    is_quiet: bool,
 ) -> Result<(), Error> {
-    let pusher = Pusher::new(client, is_quiet).await?;
     let platform = pusher.platform.clone();
 
     let mut given_name = name;

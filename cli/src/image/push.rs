@@ -82,12 +82,18 @@ pub(crate) struct Pusher {
     /// The default platform of images. It is that of the oldest node, so that it does not change when others join.
     pub(crate) platform: Platform,
     pub(crate) is_quiet: bool,
+    /// The project for which the images are pushed, if there is one.
+    pub(crate) projects: Vec<String>,
 }
 
 impl Pusher {
     /// Reads the images and nodes of the cluster, once for all pushes of a command. The default platform of images
     /// is that of the oldest node, so that it does not change when other nodes join.
-    pub(crate) async fn new(client: &mut Client, is_quiet: bool) -> Result<Self, Error> {
+    pub(crate) async fn new(
+        client: &mut Client,
+        project: &str,
+        is_quiet: bool,
+    ) -> Result<Self, Error> {
         let stored = client.stored_images(ImageRequest::default()).await?.images;
         let mut nodes = described_nodes(client).await?;
 
@@ -98,7 +104,8 @@ impl Pusher {
         let platform = nodes.iter().find_map(platform_of).ok_or_else(|| {
             Error::Failed("no node has reported its platform yet: try again".to_owned())
         })?;
-        Ok(Self { nodes, stored, platform, is_quiet })
+        let projects = if project.is_empty() { Vec::new() } else { vec![project.to_owned()] };
+        Ok(Self { nodes, stored, platform, is_quiet, projects })
     }
 
     /// Stores an image in the cluster, and reports how much of it had to be sent.
@@ -117,6 +124,7 @@ impl Pusher {
             blobs: archive.blobs.iter().map(ArchivedBlob::description).collect(),
             platform: Some(archive.platform.clone()),
             volumes: Some(archive.volumes.clone()),
+            projects: self.projects.clone(),
             ..Default::default()
         };
         let push = ImagePush { pusher: self, image, archive, sent_bytes: Cell::new(0) };

@@ -8,6 +8,8 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
+use protocol::wire::ServiceSpec;
+use std::collections::BTreeSet;
 use std::{num::ParseIntError, time::Duration};
 
 use clap::Args;
@@ -125,12 +127,21 @@ pub(crate) async fn of_services(
 ) -> Result<(), Error> {
     let mut selector = LogSelector::default();
     let mut service_names = Vec::new();
+    let mut projects = BTreeSet::new();
     let mut absence = None;
 
     for given in services {
         match client.service(given).await {
             Ok(service) => {
                 service_names.push(name(&service).to_owned());
+                projects.insert(
+                    service
+                        .spec
+                        .as_ref()
+                        .and_then(ServiceSpec::owning_project)
+                        .unwrap_or_default()
+                        .to_owned(),
+                );
                 selector.service_ids.push(service.id);
             }
             // The nodes may still have the logs of a removed service.
@@ -147,7 +158,10 @@ pub(crate) async fn of_services(
         }
     }
     if flags.has_time() {
-        selector.kept = Some(KeptLogSelector { service_names, ..Default::default() });
+        // A removed service of another project can have had the same name.
+        let is_one_project = projects.len() == 1 && absence.is_none();
+        let project = projects.pop_first().filter(|_| is_one_project).unwrap_or_default();
+        selector.kept = Some(KeptLogSelector { project, service_names, ..Default::default() });
     }
 
     of_selection_or(absence, client, selector, flags).await

@@ -8,6 +8,7 @@ mod page;
 mod tests;
 
 use clap::Subcommand;
+use protocol::swarm::SharedKind;
 use protocol::wire::{
     CreateNetworkRequest, ListNetworksRequest, RemoveNetworkRequest, list_networks_request::Filters,
 };
@@ -20,7 +21,7 @@ use crate::{
     output::{self, CommonFilters, FORMAT_HELP, Format, Listing, docker, json},
     permissions::GuardedKind,
     several::{for_each, show_each},
-    text,
+    sharing, text,
 };
 
 /// The network commands.
@@ -53,6 +54,8 @@ pub(crate) enum Command {
         #[arg(required = true)]
         networks: Vec<String>,
     },
+    #[command(flatten)]
+    Sharing(sharing::Command),
 }
 
 /// Runs a command. Invalid flags are rejected before the client connects.
@@ -102,6 +105,9 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
                     text::print(&page::listing(&networks, quiet))
                 }
             }
+        }
+        Command::Sharing(command) => {
+            sharing::run(SharedKind::SharedNetwork, command, &client.await?).await
         }
         Command::Remove { networks } => {
             let mut client = client.await?;

@@ -8,7 +8,10 @@ mod tests;
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use clap::Subcommand;
-use protocol::wire::{Secret, list_secrets_request::Filters};
+use protocol::{
+    swarm::SharedKind,
+    wire::{Secret, list_secrets_request::Filters},
+};
 use swarm_client::{
     Client, Error,
     payload::{PayloadKind, versions},
@@ -22,7 +25,7 @@ use crate::{
     output::{self, CommonFilters, FORMAT_HELP, Format, Listing, docker, json},
     permissions::GuardedKind,
     several::{for_each, show_each},
-    text,
+    sharing, text,
 };
 
 /// The secret commands.
@@ -69,6 +72,8 @@ pub(crate) enum Command {
         #[arg(required = true)]
         names: Vec<String>,
     },
+    #[command(flatten)]
+    Sharing(sharing::Command),
     /// Change labels
     Update {
         /// ID or name
@@ -129,6 +134,13 @@ async fn run(kind: PayloadKind, command: Command, connection: &Connection) -> Re
                 text::print_line(id)
             })
             .await
+        }
+        Command::Sharing(command) => {
+            let shared = match kind {
+                PayloadKind::Secret => SharedKind::SharedSecret,
+                PayloadKind::Config => SharedKind::SharedConfig,
+            };
+            sharing::run(shared, command, &client.await?).await
         }
         Command::Update { name, labels } => {
             let edit = labels.checked()?;

@@ -17,6 +17,7 @@ use std::{collections::BTreeMap, slice};
 use clap::{Args, Subcommand};
 use protocol::{
     finding::FindingCode,
+    swarm::SharedKind,
     swarm::{ListLocalVolumesResponse, LocalVolume, RemoveLocalVolumeRequest},
     wire::{
         CreateVolumeRequest, RemoveVolumeRequest, UpdateVolumeRequest, Volume,
@@ -31,6 +32,7 @@ use crate::{
     connection::Connection,
     output::{self, CommonFilters, FORMAT_HELP, Format, Listing, docker, json},
     several::{for_each, show_each},
+    sharing,
     text::{self, Page},
     value::{self, List},
 };
@@ -78,6 +80,8 @@ pub(crate) enum Command {
     Remove(RemoveVolumes),
     /// Restore local volumes from a backup
     Restore(restore::RestoreVolumes),
+    #[command(flatten)]
+    Sharing(sharing::Command),
     /// Update a cluster volume
     Update(UpdateVolume),
     /// Choose which node's copy of a local volume the tasks use
@@ -172,6 +176,9 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
                 text::print_line(name)
             })
             .await
+        }
+        Command::Sharing(command) => {
+            sharing::run(SharedKind::SharedVolume, command, &client.await?).await
         }
         Command::Update(flags) => {
             let added = value::labels(&items(flags.label_add.as_deref()))?;

@@ -13,8 +13,7 @@ pub mod plan;
 pub mod planner;
 pub mod second_writer;
 
-/// The label with the name of the stack that an object belongs to.
-pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
+pub use protocol::facts::labels::NAMESPACE_LABEL;
 
 /// The metadata key of an error about one service of a deployment, with its position in the request.
 pub const SERVICE_KEY: &str = "swarm-service";

@@ -30,8 +30,8 @@ const MOUNTED_IMAGE_PREFIX: &str = "swarm.stack.mounted-image.";
 /// How all of these labels begin, except for that of a task which is tried once.
 const COMMON_PREFIX: &str = "swarm.stack.";
 
-/// Docker's label with the name of a stack. The deployment writes it, as for any stack.
-pub(crate) const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
+/// Docker's label with the name of the stack that an object belongs to. The deployment writes it, as for any stack.
+pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 
 /// The project of a service that has the label of projects, but is in no stack. No stack can have this name.
 const UNNAMED_PROJECT: &str = "?";

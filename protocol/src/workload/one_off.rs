@@ -55,6 +55,9 @@ impl StartRunRequest {
             self.override_command(container);
             remove_service_settings(container);
             container.labels.extend(options.labels.clone());
+            if let Some(project) = service.spec.owning_project() {
+                container.ensure_project_label(project);
+            }
             if ports.is_empty() {
                 container.remove_option(PORT_ADDRESS);
             }

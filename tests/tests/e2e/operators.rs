@@ -22,11 +22,11 @@ use crate::{
 pub(crate) struct Context(pub(crate) PathBuf);
 
 impl Context {
-    /// Creates an operator whose name is its role.
+    /// Creates an operator whose name is its role, with all projects.
     pub(crate) fn create(manager: &Daemon, folder: &Path, role: &str, flags: &str) -> Self {
         let path = folder.join(role);
         manager.swarmctl(&format!(
-            "cluster operator create {role} --role {role} --output {} {flags}",
+            "cluster operator create {role} --role {role} --all-projects --output {} {flags}",
             path.display()
         ));
         Self(path)

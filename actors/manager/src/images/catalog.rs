@@ -20,6 +20,10 @@ use crate::control::{Error, logic::docker_managers::check_no_docker_manager};
 
 const IMAGES_MAX: usize = 5_000;
 const TAGS_MAX: usize = 100;
+
+/// How many projects an image records. Further ones reach it only while their services have it.
+const PROJECTS_MAX: usize = 1_000;
+
 const PLATFORM_BYTES_MAX: usize = 64;
 
 /// Returns all versions of the image with this name.
@@ -231,6 +235,17 @@ fn merge_earlier_push(pushed: &mut StoredImage, earlier: StoredImage) {
         pushed.volumes = earlier.volumes;
         pushed.pushed_at = earlier.pushed_at;
     }
+
+    // The first project stays the owner. An image of release 0.6 has none.
+    let mut projects =
+        if earlier.projects.is_empty() { vec![String::new()] } else { earlier.projects };
+    if let Some(project) = pushed.projects.pop()
+        && !projects.contains(&project)
+        && projects.len() < PROJECTS_MAX
+    {
+        projects.push(project);
+    }
+    pushed.projects = projects;
 
     add_distinct(&mut pushed.tags, earlier.tags);
     add_distinct(&mut pushed.admin_tags, earlier.admin_tags);

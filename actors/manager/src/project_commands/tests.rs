@@ -107,7 +107,8 @@ impl CommandRig {
         self.write(|tx| tx.create(Extension::from(kind_of_operators))).unwrap();
 
         let role = OperatorRole::Deployer;
-        let operator = Operator { name: "ci".into(), role, public_key: Default::default() };
+        let operator =
+            Operator { name: "ci".into(), role, public_key: Default::default(), grants: None };
         let resource = wire::Resource { id: "ci".into(), ..operator.to_resource() };
         self.write(|tx| tx.create(Resource::from(resource))).unwrap();
 

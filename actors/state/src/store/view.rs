@@ -82,6 +82,16 @@ impl View {
         }
     }
 
+    /// Returns a view of the same moment that has only these objects.
+    pub fn with_only(&self, objects: impl IntoIterator<Item = Object>) -> Self {
+        let mut tables = Tables::default();
+        for object in objects {
+            tables.put(&object, &mut Changes::default());
+        }
+
+        Self { moment: Arc::new(ViewData { index: self.index(), tables }) }
+    }
+
     /// The index of the last log entry that this view includes.
     pub fn index(&self) -> u64 {
         self.moment.index

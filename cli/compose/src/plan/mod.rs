@@ -16,6 +16,7 @@ use std::{
 
 use protocol::{
     finding::Finding,
+    image::CREDENTIALS_STAND_IN,
     remedy,
     swarm::StackRestrictions,
     wire::{Annotations, Network, NetworkSpec, Secret, Service, ServiceSpec},
@@ -156,11 +157,17 @@ impl StackPlan {
 
     /// Returns the spec that a service gets with the objects that are known now; none if it has it.
     fn changed_spec(&self, service: &PlannedService) -> Option<ServiceSpec> {
-        let spec = self.references.resolve(&service.wanted.spec);
-        match service.running_spec() {
-            Some(running) => compare::updated(running, spec),
-            None => Some(spec),
+        let mut spec = self.references.resolve(&service.wanted.spec);
+        let Some(running) = service.running_spec() else { return Some(spec) };
+
+        // A deployer cannot read the stored credentials, so it takes them for the same. The leader compares the real ones.
+        let stored = running.container().and_then(|container| container.pull_options.as_ref());
+        if let Some(container) = spec.container_mut()
+            && stored.is_some_and(|options| options.registry_auth == CREDENTIALS_STAND_IN)
+        {
+            container.pull_options = None;
         }
+        compare::updated(running, spec)
     }
 }
 

@@ -135,7 +135,7 @@ pub(super) async fn build(
     }
 
     let client = &mut connection.open().await?;
-    let pusher = Pusher::new(client, flags.selection.quiet).await?;
+    let pusher = Pusher::new(client, &stack.name, flags.selection.quiet).await?;
     let is_dry_run = false;
     let mut images = ProjectImages::new(client, &pusher, is_dry_run);
     images.build(&mut stack, BuildOutput::Always).await?;

@@ -243,7 +243,8 @@ impl<'p> ProjectImages<'p> {
 
     /// Stores an image without reading its layers. Returns `None` if the cluster has lost one.
     async fn commit_again(&self, known: StoredImage) -> Option<StoredImage> {
-        let untagged = StoredImage { tags: Vec::new(), ..known };
+        let untagged =
+            StoredImage { tags: Vec::new(), projects: self.pusher.projects.clone(), ..known };
         let stored = self.client.images().commit_push(untagged).await.ok()?;
         Some(stored.into_inner())
     }

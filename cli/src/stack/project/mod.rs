@@ -172,7 +172,7 @@ async fn prepare_project(
 ) -> Result<PreparedProject, Error> {
     let folder = stack.project_folder.clone().unwrap_or_default();
 
-    let pusher = Pusher::new(client, options.manner.quiet).await?;
+    let pusher = Pusher::new(client, &stack.name, options.manner.quiet).await?;
     let tasks = objects::tasks(client, running).await?;
     let deployed = Deployed { services: running, tasks: &tasks };
 

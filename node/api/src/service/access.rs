@@ -7,6 +7,7 @@ use std::{
 };
 
 use actors_runtime::environment::Clock;
+use actors_security::access::logic::projects::Reach;
 use actors_security::{
     access::logic::{
         self, AccessDenied, ApiListener, Caller, ClusterContext, ForwardedIdentity, RpcCall,
@@ -285,6 +286,16 @@ pub(super) fn caller<T>(request: &tonic::Request<T>) -> Result<Caller, Status> {
     let caller = request.extensions().get::<Caller>().cloned();
     caller
         .ok_or_else(|| Status::internal("cannot identify the caller: the call was not authorized"))
+}
+
+/// Returns what a caller reaches in a view; `None` if that is everything.
+pub(super) fn reach(view: &View, caller: Option<&Caller>) -> Option<Reach> {
+    Reach::of_caller(view, caller?)
+}
+
+/// Returns the objects of a view that a caller may read.
+pub(super) fn visible_part(view: View, caller: Option<&Caller>) -> View {
+    reach(&view, caller).map_or(view, |reach| reach.visible_view())
 }
 
 /// Returns the role of the caller, if it is an operator.

@@ -8,7 +8,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use actors_security::access::logic::visibility;
+use actors_security::access::logic::visibility::ResponseFilter;
 use actors_state::raft::NotLeader;
 use futures_util::{
     FutureExt,
@@ -27,7 +27,7 @@ use super::{
     audit::{
         CallRecord, WatchesCluster, code_of, is_audited, is_watch, local_client, reveals_tokens,
     },
-    operators::restrict,
+    operators::{InnerServices, restrict},
     proxy::{Proxy, ProxyOutcome},
     status::not_leader,
     status_limit::limit_status,
@@ -82,7 +82,7 @@ impl ApiState {
         mut request: Request<Body>,
     ) -> Result<Response<Body>, S::Error>
     where
-        S: Service<Request<Body>, Response = Response<Body>>,
+        S: InnerServices,
     {
         let arrival = match self.access.identify(&mut request) {
             Ok(arrival) => arrival,
@@ -159,7 +159,7 @@ impl ApiState {
         request: Request<Body>,
     ) -> Result<Response<Body>, S::Error>
     where
-        S: Service<Request<Body>, Response = Response<Body>>,
+        S: InnerServices,
     {
         if let Err(status) = self.access.check_client(arrival, request.headers()) {
             return Ok(status.into_http());
@@ -178,7 +178,8 @@ impl ApiState {
             if let Err(status) = self.access.authorize(arrival, &mut request) {
                 return Ok(status.into_http());
             }
-            let request = match restrict(&self.access, arrival.rpc, request).await {
+            let request = match restrict(&self.access, arrival.rpc, services.clone(), request).await
+            {
                 Ok(request) => request,
                 Err(status) => return Ok(status.into_http()),
             };
@@ -207,11 +208,14 @@ async fn call_service<S>(
 where
     S: Service<Request<Body>, Response = Response<Body>>,
 {
-    let is_filtered = visibility::is_filtered(rpc, operator_role(request.extensions()));
+    let filter = ResponseFilter::of(rpc, operator_role(request.extensions()));
     services.ready().await?;
     let response = services.call(request).await?;
 
-    Ok(if is_filtered { visible_responses::filtered(rpc, response) } else { response })
+    Ok(match filter {
+        Some(filter) => visible_responses::filtered(rpc, filter, response),
+        None => response,
+    })
 }
 
 impl<S> Layer<S> for ApiLayer {
@@ -231,9 +235,7 @@ pub struct ApiService<S> {
 
 impl<S> Service<Request<Body>> for ApiService<S>
 where
-    S: Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
-    S::Future: Send,
-    S::Error: Send,
+    S: InnerServices,
 {
     type Response = Response<Body>;
     type Error = S::Error;

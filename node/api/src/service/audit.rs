@@ -12,12 +12,12 @@ use protocol::{
     operator::{Operator, OperatorRole},
     rpc::{self, Rpc},
     swarm::{
-        ChangeRequest, ExecInput, RemoveLocalVolumeRequest, RestoreRequest,
+        ChangeRequest, ChangeSharingRequest, ExecInput, RemoveLocalVolumeRequest, RestoreRequest,
         SetNotificationsRequest, change_request::Change, exec_input::Input, restore_request::Scope,
     },
     wire::{
         Annotations, ClusterSpec, CreateResourceRequest, RemoveNetworkRequest, Resource,
-        UpdateClusterRequest,
+        UpdateClusterRequest, UpdateResourceRequest,
     },
 };
 use tokio::sync::oneshot;
@@ -53,6 +53,8 @@ enum TargetField {
     /// The request changes the settings of backups, and may have their keys.
     BackupSettings,
     Restore,
+    Sharing,
+    UpdatedResource,
 }
 
 /// Returns `None` for reads, and for the calls with which nodes do their work.
@@ -77,7 +79,8 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         | "Control/RemoveNode"
         | "ClusterBackups/ReportBackupImport"
         | "VolumeBackups/HandOver" => Id(Kind::Node),
-        "Control/UpdateResource" | "Control/RemoveResource" => Id(Kind::Resource),
+        "Control/UpdateResource" => TargetField::UpdatedResource,
+        "Control/RemoveResource" => Id(Kind::Resource),
         "Control/UpdateSecret" | "Control/RemoveSecret" => Id(Kind::Secret),
         "Control/UpdateService"
         | "Control/RemoveService"
@@ -106,6 +109,7 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         | "ClusterBackups/SetBackupPolicy"
         | "ClusterBackups/TakeOverBackups" => TargetField::BackupSettings,
         "ClusterBackups/StartRestore" => TargetField::Restore,
+        "Sharing/ChangeSharing" => TargetField::Sharing,
         "ClusterBackups/RunBackups"
         | "Stacks/Forget"
         | "HttpRoutes/RenewHost"
@@ -238,9 +242,22 @@ fn target(field: TargetField, message: &[u8], view: &View) -> Option<AuditTarget
             let CreateResourceRequest { annotations, kind, payload } =
                 Message::decode(message).ok()?;
             let resource = Resource { annotations, kind, payload, ..Default::default() };
-            let detail = Operator::of(&resource).map(|it| it.role.to_string()).unwrap_or_default();
-            AuditTarget { detail, ..named(resource.annotations?.name) }
+            AuditTarget {
+                detail: rights_of_operator(&resource),
+                ..named(resource.annotations?.name)
+            }
         }
+        TargetField::UpdatedResource => {
+            let UpdateResourceRequest { resource_id, payload, .. } =
+                Message::decode(message).ok()?;
+            let before = view.resource(&resource_id.as_str().into());
+            let after = before.map(|before| Resource { payload, ..Resource::clone(&before.body) });
+            AuditTarget {
+                detail: after.as_ref().map(rights_of_operator).unwrap_or_default(),
+                ..stored(Kind::Resource, resource_id)
+            }
+        }
+        TargetField::Sharing => changed_sharing(ChangeSharingRequest::decode(message).ok()?),
         TargetField::Network => {
             stored(Kind::Network, RemoveNetworkRequest::decode(message).ok()?.network_id)
         }
@@ -265,6 +282,26 @@ fn target(field: TargetField, message: &[u8], view: &View) -> Option<AuditTarget
             AuditTarget { program, ..stored(Kind::Task, start.task_id) }
         }
     })
+}
+
+/// Returns the role and the projects, if a resource is that of an operator.
+fn rights_of_operator(resource: &Resource) -> String {
+    match Operator::of(resource) {
+        Some(Operator { role, grants: Some(grants), .. }) => {
+            format!("{role} of {}", grants.projects.join(","))
+        }
+        Some(Operator { role, grants: None, .. }) => role.to_string(),
+        None => String::new(),
+    }
+}
+
+fn changed_sharing(request: ChangeSharingRequest) -> AuditTarget {
+    let added = request.added_projects.iter().map(|project| format!("+{project}"));
+    let removed = request.removed_projects.iter().map(|project| format!("-{project}"));
+    let detail =
+        format!("{} {}", request.kind().noun(), Vec::from_iter(added.chain(removed)).join(","));
+
+    AuditTarget { name: request.name, detail, ..AuditTarget::default() }
 }
 
 /// Names the flags whose URLs a request sets or removes.

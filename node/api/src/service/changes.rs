@@ -119,7 +119,7 @@ impl ChangeCalls {
             let random = &mut os_random();
             let submission = match project {
                 Some(project) => {
-                    let mounts = prepare(&view, project, random);
+                    let mounts = prepare(&view, project, &caller, random);
                     Submission::project_deployment(
                         &view, finished, mounts, author, client, now, random,
                     )?

@@ -12,7 +12,7 @@ use protocol::swarm::{
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-use super::{Control, advisor::run_blocking, operator_turns::OperatorTurns};
+use super::{Control, access::reach, advisor::run_blocking, operator_turns::OperatorTurns};
 
 /// How many calls ask the nodes at once.
 const CALLS_MAX: usize = 8;
@@ -48,8 +48,9 @@ impl HttpRoutes for HttpRouteCalls {
         request: Request<ListHttpRoutesRequest>,
     ) -> Result<Response<HttpOverview>, Status> {
         let _own_turn = self.turns.take(request.extensions().get()).await?;
-        let service_id = request.into_inner().service_id;
         let view = self.control.read().await?;
+        let reach = reach(&view, request.extensions().get());
+        let service_id = request.into_inner().service_id;
         let now = self.control.now().seconds;
 
         let has_routes = !overview::routed_services(&view, &service_id).is_empty();
@@ -60,7 +61,14 @@ impl HttpRoutes for HttpRouteCalls {
             Vec::new()
         };
 
-        run_blocking(move || Ok(overview::overview(&view, &service_id, &proxies, now))).await
+        run_blocking(move || {
+            let mut overview = overview::overview(&view, &service_id, &proxies, now);
+            if let Some(reach) = reach {
+                reach.narrow_routes(&mut overview);
+            }
+            Ok(overview)
+        })
+        .await
     }
 
     /// Has the leader request the certificate of a host now, without waiting for the next scheduled attempt.

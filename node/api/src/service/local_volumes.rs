@@ -26,6 +26,7 @@ use tonic::{Request, Response, Status, Streaming, metadata::MetadataValue};
 
 use super::{
     Control,
+    access::reach,
     control::checked,
     exec::{ExecService, status},
     status::{control_error, stopping},
@@ -92,6 +93,7 @@ impl LocalVolumes for LocalVolumeService {
         request: Request<ListLocalVolumesRequest>,
     ) -> Result<Response<ListLocalVolumesResponse>, Status> {
         let calls = self.calls().await?;
+        let reach = reach(&calls.store.view(), request.extensions().get());
         let request = request.into_inner();
         if !request.searched_names.is_empty() {
             return calls.search(request.searched_names).await.map(Response::new).map_err(status);
@@ -99,7 +101,11 @@ impl LocalVolumes for LocalVolumeService {
 
         let node_id = request.node_id.clone();
         let view = calls.store.view();
-        let listed = calls.list(request).await.map_err(status)?;
+        let mut listed = calls.list(request).await.map_err(status)?;
+        if let Some(reach) = reach {
+            reach.narrow_volumes(&mut listed);
+            listed.volumes.iter_mut().for_each(|volume| reach.hide_foreign_users(volume));
+        }
 
         // The ID of a removed node stays valid while volumes are bound to that node.
         if !node_id.is_empty() && listed.volumes.is_empty() {

@@ -43,6 +43,7 @@ mod proxy;
 mod raft;
 mod raft_reader;
 mod server_probe;
+mod sharing;
 mod stack_turns;
 mod stacks;
 mod status;
@@ -79,8 +80,9 @@ use protocol::{
         networks_server::NetworksServer, permissions_server::PermissionsServer,
         plans_server::PlansServer, projects_server::ProjectsServer,
         replication_server::ReplicationServer, sent_folders_server::SentFoldersServer,
-        stacks_server::StacksServer, summaries_server::SummariesServer,
-        updates_server::UpdatesServer, usage_server::UsageServer, viewer_server::ViewerServer,
+        sharing_server::SharingServer, stacks_server::StacksServer,
+        summaries_server::SummariesServer, updates_server::UpdatesServer,
+        usage_server::UsageServer, viewer_server::ViewerServer,
         volume_backups_server::VolumeBackupsServer, volume_data_server::VolumeDataServer,
         volume_moves_server::VolumeMovesServer,
     },
@@ -247,7 +249,6 @@ impl Services {
         let permissions = permissions::PermissionService::new(self.control.clone());
         let advisor = AdvisorServer::new(self.control.clone());
         let volumes = LocalVolumeService { control: self.control.clone(), exec: self.exec.clone() };
-        let updates = UpdatesServer::new(volumes.clone());
         let volume_backups = VolumeBackupsServer::new(volumes.clone());
         let volume_data = VolumeDataServer::new(volumes.clone());
         let folder_merges =
@@ -256,7 +257,7 @@ impl Services {
         let volume_moves = VolumeMovesServer::new(volumes.clone());
         let changes = ChangesServer::new(changes::ChangeCalls::new(volumes.clone()));
         let projects = ProjectsServer::new(volumes.clone());
-        let volumes = LocalVolumesServer::new(volumes);
+        let local_volumes = LocalVolumesServer::new(volumes.clone());
         let viewer = ViewerServer::new(ViewerService {
             control: self.control.clone(),
             watch: self.watch.clone(),
@@ -267,7 +268,8 @@ impl Services {
             .add_service(limited!(cluster_backups).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(control).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(viewer).max_encoding_message_size(ANSWER_BYTES_MAX))
-            .add_service(limited!(updates))
+            .add_service(limited!(UpdatesServer::new(volumes.clone())))
+            .add_service(limited!(SharingServer::new(self.control.clone())))
             .add_service(limited!(PermissionsServer::new(permissions)))
             .add_service(limited!(stacks).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(changes).max_encoding_message_size(ANSWER_BYTES_MAX))
@@ -306,7 +308,7 @@ impl Services {
             .add_service(limited!(volume_moves))
             .add_service(limited!(sent_folders))
             .add_service(limited!(folder_merges))
-            .add_service(limited!(volumes).max_encoding_message_size(ANSWER_BYTES_MAX))
+            .add_service(limited!(local_volumes).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(volume_data.max_decoding_message_size(EXEC_BYTES_MAX))
             // Assignments have no limit: a node opens the stream again until it has received them.
             .add_service(limited!(DispatcherServer::new(self.dispatcher.clone())))

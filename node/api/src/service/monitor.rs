@@ -7,6 +7,7 @@ use actors_manager::monitor::{
     logic::{summary, tasks},
 };
 use actors_runtime::environment::Clock;
+use actors_security::access::logic::projects::Reach;
 use actors_sessions::node_calls::NodeCalls;
 use node_os::{blocking::spawn_blocking, clock::SystemClock};
 use protocol::{
@@ -24,7 +25,7 @@ use tonic::{Request, Response, Status};
 
 use super::{
     RaftReader,
-    access::operator_role,
+    access::{operator_role, reach, visible_part},
     exec,
     operator_turns::OperatorTurns,
     status::{not_leader, stopping},
@@ -91,6 +92,13 @@ impl Summaries for MonitorService {
         let counts = self.counter.count(&self.raft.store).await.ok_or_else(stopping)?;
 
         let mut cluster = counts.summary.clone();
+        if let Some(reach) = reach(&self.raft.store.view(), request.extensions().get()) {
+            let narrow = move || {
+                reach.narrow_summary(&mut cluster, summary::summarize(&reach.visible_view()));
+                cluster
+            };
+            cluster = Self::scan(&self.table_scans, narrow).await?;
+        }
         cluster.raft = Some(summary::of_raft(&status));
         cluster.operator_role = role.map_or("", OperatorRole::name).to_owned();
         summary::add_restarts(&mut cluster, &self.restarts.load(), SystemClock.now());
@@ -103,6 +111,7 @@ impl Summaries for MonitorService {
         request: Request<ListTaskSummariesRequest>,
     ) -> Result<Response<ListTaskSummariesResponse>, Status> {
         let _own_turn = self.table_turns.take(request.extensions().get()).await?;
+        let view = visible_part(self.raft.store.view(), request.extensions().get());
         let request = request.into_inner();
         let ListTaskSummariesRequest { service_id, node_ids, limit, .. } = &request;
         let has_one_subject =
@@ -113,7 +122,7 @@ impl Summaries for MonitorService {
             )));
         }
 
-        let (view, restarts) = (self.raft.store.view(), self.restarts.load_full());
+        let restarts = self.restarts.load_full();
         let response =
             Self::scan(&self.table_scans, move || tasks::list(&view, &restarts, &request)).await?;
         Ok(Response::new(response))
@@ -127,6 +136,7 @@ impl Usage for MonitorService {
         request: Request<GetUsageRequest>,
     ) -> Result<Response<GetUsageResponse>, Status> {
         let _own_turn = self.usage_turns.take(request.extensions().get()).await?;
+        let caller = request.extensions().get().cloned();
         let request = request.into_inner();
         if request.limit > TASKS_MAX {
             return Err(Status::invalid_argument(format!("the limit must be at most {TASKS_MAX}")));
@@ -134,6 +144,12 @@ impl Usage for MonitorService {
 
         let _turn = self.usage_calls.acquire().await;
         let view = self.raft.linearizable_view().await.map_err(not_leader)?;
+        let reach = reach(&view, caller.as_ref());
+        let view = reach.as_ref().map_or(view, Reach::visible_view);
+        // Without a service, the nodes add up all their tasks.
+        let has_history =
+            reach.is_none() || view.service(&request.service_id.as_str().into()).is_some();
+
         let selected = Self::scan(&self.usage_scans, move || {
             let tasks = tasks::metered(&view, &request);
             let assigned = tasks.iter().filter(|task| task.status.state >= TaskState::ASSIGNED);
@@ -148,6 +164,7 @@ impl Usage for MonitorService {
             tasks::rank(&view, &restarts, &request, selected, usage)
         })
         .await?;
-        Ok(Response::new(GetUsageResponse { warnings, ..response }))
+        let history = if has_history { response.history } else { Vec::new() };
+        Ok(Response::new(GetUsageResponse { warnings, history, ..response }))
     }
 }

@@ -25,7 +25,7 @@ use rollout::plan::data::anonymous::compose::HIDDEN_ANONYMOUS_VOLUME;
 use tonic::Status;
 
 use super::{
-    advisor::run_blocking, control::checked, local_volumes::LocalVolumeService,
+    access::reach, advisor::run_blocking, control::checked, local_volumes::LocalVolumeService,
     stack_turns::StackTurn,
 };
 
@@ -44,7 +44,10 @@ pub(super) async fn answer(
 
     let mut warnings = Vec::new();
     let asking = ask_nodes(volumes, &view, &request, is_deployer, &mut warnings);
-    let answers = Box::pin(asking).await?;
+    let mut answers = Box::pin(asking).await?;
+    if let Some(reach) = reach(&view, Some(caller)) {
+        reach.narrow_answers(&mut answers);
+    }
     request.answers = Some(answers);
     request.tasks = None;
 
@@ -52,11 +55,14 @@ pub(super) async fn answer(
     let accepted = request.accepted.clone();
     let project = request.project.clone();
     let planning_view = view.clone();
+    let planning_caller = caller.clone();
     let planned = run_blocking(move || {
         let _turn = turn;
         let project = request.project.clone();
         let checkout = request.checkout.clone().unwrap_or_default();
-        let prepared = preparation::prepare(&planning_view, request, &mut os_random()).preparation;
+        let prepared =
+            preparation::prepare(&planning_view, request, &planning_caller, &mut os_random())
+                .preparation;
         let new_folders = outside_writers::new_folders(&planning_view, &project, &prepared);
         let sent = sent_sources::of(&planning_view, &project, &checkout, &prepared);
         Ok((prepared, new_folders, sent))

@@ -15,7 +15,7 @@ use protocol::swarm::{
 };
 use tonic::{Request, Response, Status};
 
-use super::{Control, control::checked, operator_turns::OperatorTurns};
+use super::{Control, access::reach, control::checked, operator_turns::OperatorTurns};
 
 /// Serves the calls about problems. Clones share their limits.
 #[derive(Clone)]
@@ -73,10 +73,15 @@ impl Problems for ProblemCalls {
         let _own_turn = self.turns.take(request.extensions().get()).await?;
 
         // A leader that is cut off must not answer from its outdated state.
-        self.control.read().await?;
+        let view = self.control.read().await?;
 
         match self.finder.send(ListProblems).await {
-            Ok(Some(list)) => Ok(Response::new(list)),
+            Ok(Some(mut list)) => {
+                if let Some(reach) = reach(&view, request.extensions().get()) {
+                    reach.narrow_problems(&mut list);
+                }
+                Ok(Response::new(list))
+            }
             Ok(None) | Err(_) => Err(Status::unavailable("the leader has just changed: try again")),
         }
     }

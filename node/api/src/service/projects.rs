@@ -17,7 +17,12 @@ use protocol::{
 };
 use tonic::{Request, Response, Status};
 
-use super::{advisor::run_blocking, control::checked, local_volumes::LocalVolumeService};
+use super::{
+    access::{caller, reach},
+    advisor::run_blocking,
+    control::checked,
+    local_volumes::LocalVolumeService,
+};
 
 /// How many images and tasks one request can ask the nodes about.
 const IMAGES_MAX: usize = 256;
@@ -56,6 +61,7 @@ impl Projects for LocalVolumeService {
         &self,
         request: Request<FindImagesRequest>,
     ) -> Result<Response<FindImagesResponse>, Status> {
+        let caller = caller(&request)?;
         let FindImagesRequest { names } = request.into_inner();
         check_count(names.len(), IMAGES_MAX, "images")?;
         for name in &names {
@@ -63,7 +69,14 @@ impl Projects for LocalVolumeService {
         }
 
         let view = self.control.read().await?;
-        let absent_names = self.node_calls().find_absent_images(&view, names).await;
+        // The nodes also have the images of other projects.
+        let reach = reach(&view, Some(&caller));
+        let (usable, hidden): (Vec<_>, Vec<_>) = names
+            .into_iter()
+            .partition(|name| reach.as_ref().is_none_or(|reach| reach.may_use_repository(name)));
+
+        let mut absent_names = self.node_calls().find_absent_images(&view, usable).await;
+        absent_names.extend(hidden);
         Ok(Response::new(FindImagesResponse { absent_names }))
     }
 
@@ -116,7 +129,13 @@ impl Projects for LocalVolumeService {
         let view = self.control.read().await?;
 
         run_blocking(move || {
-            let projects = protecting_projects(&view, &request.get_ref().names);
+            let mut projects = protecting_projects(&view, &request.get_ref().names);
+            if let Some(reach) = reach(&view, request.extensions().get()) {
+                projects.retain(|volume, _| reach.may_use_volume(volume));
+                for project in projects.values_mut().filter(|project| !reach.has_project(project)) {
+                    "(of another operator)".clone_into(project);
+                }
+            }
             Ok(FindProtectedVolumesResponse { projects })
         })
         .await

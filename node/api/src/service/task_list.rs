@@ -48,7 +48,7 @@ async fn answer(
     control: Control,
     request: Request<ListTasksRequest>,
 ) -> Result<Response<EncodedTasks>, Status> {
-    let view = control.read().await?;
+    let view = control.seen_by(&request).read().await?;
     let found = list::tasks(&view, request.get_ref());
 
     let mut tasks = Vec::new();

@@ -1,6 +1,6 @@
-//! Passes each message of a response through the list of fields that viewers may read.
+//! Passes each message of a response through the filter for its caller.
 
-use actors_security::access::logic::visibility::filter_response;
+use actors_security::access::logic::visibility::ResponseFilter;
 use bytes::{Buf, Bytes, BytesMut};
 use http::{HeaderMap, Response};
 use http_body::Frame;
@@ -11,8 +11,12 @@ use tonic::{Status, body::Body};
 use super::first_message::PREFIX_BYTES;
 
 /// Returns a response of a service with only the allowed fields.
-pub(super) fn filtered(rpc: &'static Rpc, response: Response<Body>) -> Response<Body> {
-    let mut messages = VisibleMessages { rpc, pending: BytesMut::new() };
+pub(super) fn filtered(
+    rpc: &'static Rpc,
+    filter: ResponseFilter,
+    response: Response<Body>,
+) -> Response<Body> {
+    let mut messages = VisibleMessages { rpc, filter, pending: BytesMut::new() };
 
     let filter_frame = move |frame: Frame<Bytes>| match frame.into_data() {
         Ok(data) => messages.push(&data).map_or_else(|Unfilterable| failure(), Frame::data),
@@ -24,6 +28,7 @@ pub(super) fn filtered(rpc: &'static Rpc, response: Response<Body>) -> Response<
 /// The messages of one response, which frames may divide anywhere.
 struct VisibleMessages {
     rpc: &'static Rpc,
+    filter: ResponseFilter,
     /// The beginning of the next message. The services limit the size of their messages.
     pending: BytesMut,
 }
@@ -50,7 +55,7 @@ impl VisibleMessages {
     fn append_visible_part(&self, message: &[u8], out: &mut Vec<u8>) -> Result<(), Unfilterable> {
         out.extend([0; PREFIX_BYTES]);
         let start = out.len();
-        filter_response(self.rpc, message, out).map_err(|_| Unfilterable)?;
+        self.filter.apply(self.rpc, message, out).map_err(|_| Unfilterable)?;
 
         let length = u32::try_from(out.len() - start).map_err(|_| Unfilterable)?.to_be_bytes();
         out[start - length.len()..start].copy_from_slice(&length);
@@ -69,7 +74,7 @@ fn first_message(body: &[u8]) -> Result<Option<&[u8]>, Unfilterable> {
 
 /// Returns the frame that ends a response in place of a message that cannot be filtered.
 fn failure() -> Frame<Bytes> {
-    let status = Status::internal("the response could not be filtered for the role viewer");
+    let status = Status::internal("the response could not be filtered for the role of the caller");
     let mut trailers = HeaderMap::new();
     status.add_header(&mut trailers).expect("the text is a valid header");
 
@@ -85,7 +90,7 @@ mod tests {
 
     fn messages() -> VisibleMessages {
         let rpc = rpc::find("/docker.swarmkit.v1.Control/GetConfig").unwrap();
-        VisibleMessages { rpc, pending: BytesMut::new() }
+        VisibleMessages { rpc, filter: ResponseFilter::ForViewer, pending: BytesMut::new() }
     }
 
     /// Returns a body with two configs that have this data.

@@ -14,7 +14,7 @@ use actors_state::{
     watch::{self, EncodedWatchMessage, Error},
 };
 use futures_util::{
-    Stream, StreamExt,
+    Stream, StreamExt, TryStreamExt,
     future::BoxFuture,
     stream::{self, BoxStream},
 };
@@ -31,8 +31,11 @@ use tonic_prost::ProstCodec;
 use tower::{Service, service_fn};
 
 use super::{
-    REQUEST_BYTES_MAX, ShutdownSignal, access::operator_role, audit::WatchesCluster,
-    status::stopping, streams::ResponseStream,
+    REQUEST_BYTES_MAX, ShutdownSignal,
+    access::{operator_role, reach},
+    audit::WatchesCluster,
+    status::stopping,
+    streams::ResponseStream,
 };
 
 /// The metadata key for the oldest version that a client can resume from, in the error for an older
@@ -127,13 +130,22 @@ impl watch_server::Watch for Watch {
         let role = operator_role(request.extensions());
         let watch = self.start(&request)?;
         let first = watch.first_message();
-        let changes = stream::try_unfold(watch, move |mut watch| async move {
-            let mut message = watch.next().await.map_err(status)?;
+        let caller = request.extensions().get().cloned();
+        let store = self.store.clone();
+        let select = move |mut message| {
             if let Some(role) = role {
                 select_for_operator(&mut message, role);
             }
-            Ok(Some((message, watch)))
+            if let Some(reach) = reach(&store.view(), caller.as_ref()) {
+                reach.narrow_events(&mut message);
+            }
+            message
+        };
+
+        let changes = stream::try_unfold(watch, async |mut watch: watch::Watch| {
+            Ok(Some((watch.next().await.map_err(status)?, watch)))
         });
+        let changes = changes.map_ok(select);
         Ok(self.respond(request.get_ref(), first, changes))
     }
 }

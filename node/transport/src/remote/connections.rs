@@ -210,8 +210,12 @@ mod tests {
     #[test]
     fn each_operator_has_its_own_limit_of_connections() {
         let known = |id: &str| {
-            let operator =
-                Operator { name: id.into(), role: OperatorRole::Viewer, public_key: "k".into() };
+            let operator = Operator {
+                name: id.into(),
+                role: OperatorRole::Viewer,
+                public_key: "k".into(),
+                grants: None,
+            };
             KnownOperator { id: id.into(), operator }
         };
         let connections = PeerConnections::default();
@@ -227,8 +231,12 @@ mod tests {
         let connections = PeerConnections::default();
         let mut watching = std::pin::pin!(connections.watch_operators());
         tokio::time::timeout(Duration::from_millis(1), &mut watching).await.ok();
-        let operator =
-            Operator { name: "a".into(), role: OperatorRole::Viewer, public_key: "k".into() };
+        let operator = Operator {
+            name: "a".into(),
+            role: OperatorRole::Viewer,
+            public_key: "k".into(),
+            grants: None,
+        };
         let _held =
             connections.track_operator(KnownOperator { id: "a".into(), operator }, ()).unwrap();
         tokio::time::timeout(Duration::from_millis(900), watching).await.ok();

@@ -57,7 +57,9 @@ impl Scene<'_> {
     }
 
     fn viewer_does_not_see_the_command(&self) {
-        self.run("swarmctl cluster operator create eve --role viewer --output eve.json");
+        self.run(
+            "swarmctl cluster operator create eve --role viewer --all-projects --output eve.json",
+        );
         let service = self.run("swarmctl --context eve.json service inspect shop_db --format json");
 
         assert!(service.contains("shop_db") && !service.contains("secret-word"), "{service}");
@@ -65,7 +67,9 @@ impl Scene<'_> {
     }
 
     fn deployer_cannot_change_the_dump_of_a_host_process(&self) {
-        self.run("swarmctl cluster operator create ci --role deployer --output ci.json");
+        self.run(
+            "swarmctl cluster operator create ci --role deployer --all-projects --output ci.json",
+        );
         self.write(
             "shop/compose.yaml",
             &self.read("shop/compose.yaml").replace("secret-word", "other"),

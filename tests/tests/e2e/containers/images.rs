@@ -31,7 +31,7 @@ const WRONG_LOGIN: &str = "bWU6d3Jvbmc=";
 const REMOVAL_DELAY: Duration = Duration::from_secs(35);
 
 /// Writes the file of `docker login` into a folder.
-fn log_in(folder: &Path, registry: &Registry, login: &str) {
+pub(super) fn log_in(folder: &Path, registry: &Registry, login: &str) {
     let config = json!({ "auths": { &registry.address: { "auth": login } } });
     fs::create_dir_all(folder).expect("a folder");
     fs::write(folder.join("config.json"), config.to_string()).expect("a file");

@@ -27,6 +27,8 @@ mod project_folders;
 mod project_harms;
 mod project_health;
 mod project_journals;
+mod project_key_calls;
+mod project_keys;
 mod project_logs;
 pub(crate) mod project_machine;
 mod project_moved;

@@ -5,6 +5,8 @@ use std::{
     path::Path,
 };
 
+use actors_security::access::logic::projects::Reach;
+use actors_state::api::Caller;
 use actors_state::store::View;
 pub use project_plan::deployment::{NodeQuestions, PreparedDeployment};
 use protocol::{
@@ -119,8 +121,16 @@ pub fn volume_questions(
 }
 
 /// Plans a request that has passed [`check`].
-pub fn prepare(view: &View, request: PrepareRequest, random: &mut impl Rng) -> PreparedDeployment {
+pub fn prepare(
+    view: &View,
+    request: PrepareRequest,
+    caller: &Caller,
+    random: &mut impl Rng,
+) -> PreparedDeployment {
     let mut project = snapshot::take_for_deployment(view, &request);
+    if let Some(reach) = Reach::of_caller(view, caller) {
+        project.moved_paths.retain(|moved| reach.has_project(&moved.project));
+    }
     project.id_prefix = Id::random(random).to_string();
 
     project_plan::deployment::prepare(request, &project)

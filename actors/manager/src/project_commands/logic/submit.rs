@@ -24,6 +24,7 @@ use super::{
     rights::{CommandRights, check_unprotected},
     snapshot,
 };
+use crate::stacks::logic::rights::AuthorRights;
 use crate::{
     control::{
         Error,
@@ -84,6 +85,9 @@ impl PlannedCommand {
 
         let mut project = snapshot::take(view, request);
         project.volumes = volumes;
+        if let Some(reach) = AuthorRights::new(view, &author).reach() {
+            reach.narrow_volumes(&mut project.volumes);
+        }
         project.may_delete_any_volume = !author.is_deployer;
 
         let mut command =

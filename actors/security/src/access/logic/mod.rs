@@ -1,8 +1,11 @@
 //! Identifies the caller of every RPC and authorizes the call, for every method and every listener.
 
+pub mod credentials;
 pub mod deployer;
 pub mod operator;
+pub mod projects;
 mod revocation;
+mod schema;
 mod viewer;
 pub mod visibility;
 

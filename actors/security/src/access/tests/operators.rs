@@ -19,7 +19,8 @@ fn with_operators() -> View {
     let kind = wire::Extension { id: "kind".into(), annotations, ..Default::default() };
     tx.create(protocol::objects::Extension::from(kind)).unwrap();
     for role in ROLES {
-        let operator = Operator { name: role.to_string(), role, public_key: role.name().into() };
+        let operator =
+            Operator { name: role.to_string(), role, public_key: role.name().into(), grants: None };
         tx.create(Resource::from(wire::Resource {
             id: role.to_string(),
             ..operator.to_resource()

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use actors_placement::bindings::{image_volumes::kept_by_service, of_volume};
+use actors_security::access::logic::projects::{forget_volume, keep_uses};
 use actors_state::store::{self, Transaction, View};
 use project_plan::{
     data::{record_after_removal, record_removed_service, review_data},
@@ -158,6 +159,7 @@ pub(super) fn note_removal(tx: &mut Transaction, project: &str) -> Result<(), st
 /// Removes a service. One of a project gets the volumes of its image back when it is created again.
 pub fn remove_service(tx: &mut Transaction, id: &str) -> Result<(), Error> {
     let removed = service::get(tx, id)?.clone();
+    keep_uses(tx, &removed);
 
     // Once the revisions of a project are gone, `note_removal` has recorded all its services.
     if let Some(project) = removed.spec.label(NAMESPACE_LABEL)
@@ -175,6 +177,7 @@ pub fn remove_service(tx: &mut Transaction, id: &str) -> Result<(), Error> {
 
 /// Drops a deleted volume from the records of removed projects and services, so that those of previews do not pile up.
 pub fn note_deleted_volume(tx: &mut Transaction, volume: &str) -> Result<(), store::Error> {
+    forget_volume(tx, volume)?;
     forget_left_volume(tx, volume)?;
     forget_per_node_volume(tx, volume)?;
 

@@ -11,6 +11,7 @@ use actors_placement::bindings::{
     image_volumes::{self, report},
     of_volume, unbound,
 };
+use actors_security::access::logic::projects::Reach;
 use actors_state::store::View;
 use protocol::{
     anonymous_volume::is_in_series,
@@ -117,6 +118,12 @@ pub(super) fn add_request(
     if let Some(origin) = origin.filter(|_| is_new(view, project)) {
         add_other_projects(snapshot, view, origin);
     }
+}
+
+/// Removes what the findings of a limited operator must not name.
+pub(super) fn narrow(snapshot: &mut DataSnapshot, reach: &Reach) {
+    snapshot.predecessors.retain(|earlier| reach.has_project(&earlier.name));
+    snapshot.unclaimed_volumes.retain(|volume| reach.may_use_volume(volume));
 }
 
 /// Whether a project has neither a record nor a service.

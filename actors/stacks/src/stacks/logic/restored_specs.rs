@@ -35,8 +35,8 @@ pub(super) fn adapt(view: &View, content: &mut StackContent) -> Vec<Finding> {
     findings
 }
 
-/// The name of the service that has each route.
-type RouteHolders<'a> = BTreeMap<String, &'a str>;
+/// The service that has each route.
+type RouteHolders<'a> = BTreeMap<String, &'a ServiceSpec>;
 
 /// Returns the routes that a rollback cannot bring back, such as those that another project has taken over.
 fn routes_of_other_stacks<'a>(view: &'a View, stack: Option<&str>) -> RouteHolders<'a> {
@@ -45,7 +45,7 @@ fn routes_of_other_stacks<'a>(view: &'a View, stack: Option<&str>) -> RouteHolde
     let mut holders = RouteHolders::new();
     for service in others {
         for route in &service.spec.http {
-            holders.insert(route.name(), service.spec.name());
+            holders.insert(route.name(), &*service.spec);
         }
     }
     holders
@@ -63,8 +63,10 @@ fn leave_out_routes(spec: &mut ServiceSpec, holders: &RouteHolders<'_>) -> Vec<F
             continue;
         };
 
-        let statement =
-            format!("does not get the route {name} back, because service {holder} has it now");
+        let statement = format!(
+            "does not get the route {name} back, because {} has it now",
+            holder.described_to(spec)
+        );
         let finding = FindingCode::RouteProblem.of_service(spec.name(), statement);
         findings.push(
             finding.with_remedy("to move it back, deploy files that have it with --take-routes"),

@@ -4,7 +4,10 @@
 //! A *step* is what a rollout does to one service. The *places* of a stack record where `swarmctl up` has put each
 //! mounted path: on a node, or in a volume.
 
-use actors_security::access::logic::deployer::{DeployerLimits, check_sent_folder};
+use actors_security::access::logic::{
+    deployer::{DeployerLimits, check_sent_folder},
+    projects::{Reach, RequestCheck},
+};
 use actors_state::{api::Caller, store::View};
 use prost::Message;
 use protocol::{
@@ -57,6 +60,8 @@ pub enum AuthorRights<'v> {
     Deployer {
         view: &'v View,
         limits: DeployerLimits<'v>,
+        /// `None` if it may use all projects.
+        reach: Option<Box<Reach>>,
     },
     /// The operator with this name was removed, or has become a viewer.
     Revoked(String),
@@ -73,12 +78,24 @@ impl<'v> AuthorRights<'v> {
 
         let resource = view.resource(&author.operator_id.as_str().into());
         let operator = resource.and_then(|resource| Operator::of(&resource.body));
-        match operator.map(|operator| operator.role) {
-            None | Some(OperatorRole::Viewer) => Self::Revoked(author.name.clone()),
-            Some(OperatorRole::Admin) if !author.is_deployer => Self::Unlimited,
-            Some(OperatorRole::Admin | OperatorRole::Deployer) => {
-                Self::Deployer { view, limits: DeployerLimits::new(view) }
-            }
+        let Some(operator) = operator else { return Self::Revoked(author.name.clone()) };
+
+        match operator.role {
+            OperatorRole::Viewer => Self::Revoked(author.name.clone()),
+            OperatorRole::Admin if !author.is_deployer => Self::Unlimited,
+            OperatorRole::Admin | OperatorRole::Deployer => Self::Deployer {
+                view,
+                limits: DeployerLimits::new(view),
+                reach: Reach::of(view, operator).map(Box::new),
+            },
+        }
+    }
+
+    /// Returns what the author reaches, if it is limited to some projects.
+    pub fn reach(&self) -> Option<&Reach> {
+        match self {
+            Self::Deployer { reach, .. } => reach.as_deref(),
+            Self::Unlimited | Self::Revoked(_) => None,
         }
     }
 
@@ -101,7 +118,11 @@ impl<'v> AuthorRights<'v> {
         match self {
             Self::Unlimited => Ok(()),
             Self::Revoked(name) => Err(revoked(name)),
-            Self::Deployer { view, limits } => {
+            Self::Deployer { view, limits, reach } => {
+                if let Some(reach) = reach {
+                    RequestCheck::of_write(reach, service, spec)?;
+                }
+
                 // A service to create has no ID yet, and a service to remove has no planned spec. `check_planned`
                 // accepts empty values for both.
                 let id = view.service_named(service).map(|service| service.id.as_str());

@@ -210,7 +210,8 @@ impl StackRig {
         self.write(|tx, _| tx.create(Extension::from(kind_of_operators))).unwrap();
 
         let role = OperatorRole::Deployer;
-        let operator = Operator { name: DEPLOYER.into(), role, public_key: Default::default() };
+        let operator =
+            Operator { name: DEPLOYER.into(), role, public_key: Default::default(), grants: None };
         let resource = wire::Resource { id: DEPLOYER.into(), ..operator.to_resource() };
         self.write(|tx, _| tx.create(Resource::from(resource))).unwrap();
 

@@ -16,7 +16,8 @@ macro_rules! delegated_calls {
             'call: 'future,
             Self: 'future,
         {
-            Box::pin($function(self, request.into_inner()))
+            let control = self.seen_by(&request);
+            Box::pin(async move { $function(&control, request.into_inner()).await })
         }
     )*};
 }

@@ -21,6 +21,7 @@ use actors_manager::control::{
 };
 use actors_manager::stacks::logic::{data_record, service_harms::ServiceChange};
 use actors_runtime::environment::Clock;
+use actors_state::api::Caller;
 use actors_state::store::{Store, Transaction, View};
 use node_transport::identity::RootSigner;
 use prost_types::Timestamp;
@@ -38,6 +39,7 @@ use tonic::{Request, Response, Status};
 use self::delegated::delegated_calls;
 use super::{
     RaftReader,
+    access::visible_part,
     listing::{TASK_FILTERS, all},
     status::{control_error, not_leader, transaction_error},
 };
@@ -48,6 +50,8 @@ pub struct Control {
     leadership: RaftReader,
     clock: Arc<dyn Clock>,
     signer: RootSigner,
+    /// If it is set, reads have only what this caller reaches.
+    reader: Option<Caller>,
 }
 
 type ControlResult<T> = Result<Response<T>, Status>;
@@ -55,7 +59,7 @@ type ControlResult<T> = Result<Response<T>, Status>;
 impl Control {
     /// Only the leader answers.
     pub fn new(leadership: RaftReader, clock: Arc<dyn Clock>) -> Self {
-        Self { leadership, clock, signer: RootSigner::default() }
+        Self { leadership, clock, signer: RootSigner::default(), reader: None }
     }
 
     /// Uses a signer that external authorities know.
@@ -64,7 +68,14 @@ impl Control {
     }
 
     pub(super) async fn read(&self) -> Result<View, Status> {
-        self.leadership.linearizable_view().await.map_err(not_leader)
+        let view = self.leadership.linearizable_view().await.map_err(not_leader)?;
+
+        Ok(visible_part(view, self.reader.as_ref()))
+    }
+
+    /// Returns a service whose reads are limited to the projects of a request's caller.
+    pub(super) fn seen_by<T>(&self, request: &Request<T>) -> Self {
+        Self { reader: request.extensions().get().cloned(), ..self.clone() }
     }
 
     /// Returns the managers. Fails if raft does not know them, since an empty list would mean that
@@ -174,7 +185,7 @@ impl control_server::Control for Control {
         &self,
         request: Request<wire::GetNodeRequest>,
     ) -> ControlResult<wire::GetNodeResponse> {
-        let view = self.read().await?;
+        let view = self.seen_by(&request).read().await?;
         let managers = self.managers().await?;
         let found = node::get(&view, &request.into_inner().node_id);
         answer(
@@ -188,7 +199,7 @@ impl control_server::Control for Control {
         &self,
         request: Request<wire::ListNodesRequest>,
     ) -> ControlResult<wire::ListNodesResponse> {
-        let view = self.read().await?;
+        let view = self.seen_by(&request).read().await?;
         let managers = self.managers().await?;
         let found = list::nodes(&view, request.get_ref());
         let by = "name, id, role, membership or label";
@@ -282,7 +293,7 @@ impl control_server::Control for Control {
         &self,
         request: Request<wire::ListServicesRequest>,
     ) -> ControlResult<wire::ListServicesResponse> {
-        let view = self.read().await?;
+        let view = self.seen_by(&request).read().await?;
         let found = list::services(&view, request.get_ref());
         let by = "name, id, runtime or label";
         let services = all(found, service::to_response, "services", by)?;
@@ -359,7 +370,7 @@ impl control_server::Control for Control {
         &self,
         request: Request<wire::ListTasksRequest>,
     ) -> ControlResult<wire::ListTasksResponse> {
-        let view = self.read().await?;
+        let view = self.seen_by(&request).read().await?;
         let found = list::tasks(&view, request.get_ref());
         let tasks = all(found, |found| wire::Task::from(found), "tasks", TASK_FILTERS)?;
         Ok(Response::new(wire::ListTasksResponse { tasks }))

@@ -13,7 +13,7 @@ use protocol::{
 use tonic::Response;
 
 use super::{Control, ControlResult, answer, checked};
-use crate::service::{advisor::run_blocking, listing::all};
+use crate::service::{advisor::run_blocking, listing::all, status::not_leader};
 
 pub(super) async fn create(
     control: &Control,
@@ -51,7 +51,9 @@ pub(super) async fn remove(
     request: RemoveNetworkRequest,
 ) -> ControlResult<RemoveNetworkResponse> {
     let id = request.network_id;
-    let (view, network_id) = (control.read().await?, id.clone());
+    // A project that the caller does not reach can use the network too.
+    let view = control.leadership.linearizable_view().await.map_err(not_leader)?;
+    let network_id = id.clone();
     run_blocking(move || network::check_unused(&view, &network_id)).await?;
     control.write(move |transaction| network::remove(transaction, &id)).await?;
     Ok(Response::new(RemoveNetworkResponse {}))

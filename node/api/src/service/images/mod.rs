@@ -12,6 +12,7 @@ use std::{collections::BTreeMap, future::ready, io::Read};
 use actors_manager::images::{
     PushError, catalog, logic::sweep::SweepScope, retention, traits::BlobError,
 };
+use actors_manager::stacks::logic::submit::check_name;
 use actors_state::raft::NotLeader;
 use flate2::read::DeflateDecoder;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -28,7 +29,7 @@ use tonic::{Request, Response, Status, Streaming};
 use self::transfer_limit::TransferLimit;
 use super::{
     Control, ShutdownSignal,
-    access::caller,
+    access::{caller, reach},
     advisor::run_blocking,
     control::checked,
     operator_turns::OperatorTurns,
@@ -67,9 +68,16 @@ impl ImageCalls {
     /// Validates a push, and returns its image with only the fields that a client may set.
     async fn check_push(&self, request: Request<StoredImage>) -> Result<StoredImage, Status> {
         let is_from_admin = catalog::is_admin(&caller(&request)?);
-        let StoredImage { name, tags, blobs, platform, volumes, .. } = request.into_inner();
+        let StoredImage { name, tags, blobs, platform, volumes, mut projects, .. } =
+            request.into_inner();
         let volumes = volumes.map(|declared| DeclaredVolumes::new(&declared.paths));
+        // An empty name stands for a push outside projects.
+        projects.resize(1, String::new());
+        if !projects[0].is_empty() {
+            checked(check_name(&projects[0]))?;
+        }
         let image = StoredImage {
+            projects,
             name,
             tags,
             blobs,
@@ -142,6 +150,7 @@ impl ClusterImages for ImageCalls {
     async fn list_images(&self, request: Request<ImageRequest>) -> ImageResult<ImageList> {
         let turn = self.turns.take(Some(&caller(&request)?)).await?;
         let view = self.control.read().await?;
+        let reach = reach(&view, request.extensions().get());
         let ImageRequest { image, with_users } = request.into_inner();
         let used_bytes = self.copies.blobs.used_bytes();
         let quota_bytes = self.copies.blobs.quota_bytes;
@@ -156,7 +165,11 @@ impl ClusterImages for ImageCalls {
                 vec![catalog::find(&view, &image)?]
             };
             let users = if with_users { retention::users(&view) } else { BTreeMap::new() };
-            Ok(ImageList { images, users, used_bytes, quota_bytes })
+            let mut list = ImageList { images, users, used_bytes, quota_bytes };
+            if let Some(reach) = reach {
+                reach.narrow_images(&mut list);
+            }
+            Ok(list)
         })
         .await
     }

@@ -202,7 +202,7 @@ case_own_cluster_holds_a_deployer_to_its_role() {
 services:
   app: {image: $IMAGE, post_start: [{command: "true", privileged: $PRIVILEGED}]}
 END
-    compose cluster operator create "$PROJECT" --role deployer --output key
+    compose cluster operator create "$PROJECT" --role deployer --all-projects --output key
     unset SWARM_SOCKET
     export SWARM_CONTEXT=$PWD/key PRIVILEGED=false
 

@@ -207,7 +207,11 @@ pub(super) fn taken_host(view: &View, service: &Service, spec: &ServiceSpec) -> 
             |other: &Service| other.spec.http.iter().any(|theirs| theirs.shares_host(route));
         let rival = view.services().find(|other| other.id != service.id && uses_host(other));
         if let Some(rival) = rival {
-            return Some(format!("service {} also has a route for {}", rival.name(), route.host));
+            return Some(format!(
+                "{} also has a route for {}",
+                rival.spec.described_to(spec),
+                route.host
+            ));
         }
     }
     None

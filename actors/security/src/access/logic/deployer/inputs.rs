@@ -145,7 +145,7 @@ fn names_of(object: &Annotations) -> impl Iterator<Item = &str> {
 }
 
 /// Returns `key` for `key.2`, and `None` for `key.pem`.
-fn without_number(name: &str) -> Option<&str> {
+pub(in crate::access::logic) fn without_number(name: &str) -> Option<&str> {
     let (start, suffix) = name.rsplit_once('.')?;
     suffix.bytes().all(|byte| byte.is_ascii_digit()).then_some(start)
 }

@@ -19,6 +19,7 @@ use protocol::{
     wire::{self, update_service_request::Rollback, update_status::UpdateState},
 };
 
+pub(super) use self::inputs::without_number;
 use self::{
     inputs::VersionedKind::{Config, Secret},
     spec::{SharedVolumes, check_service, check_task},

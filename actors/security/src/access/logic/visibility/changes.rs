@@ -12,7 +12,7 @@ pub fn select_for_operator(message: &mut wire::WatchMessage, role: OperatorRole)
     }
     message.events.retain(|event| !is_for_admins(event));
 
-    // No filter follows for a deployer, who may read all other objects as they are.
+    // The filter of a deployer leaves the join tokens.
     for object in objects_of(message) {
         if let Some(Object::Cluster(cluster)) = &mut object.object {
             *cluster = super::of_cluster(cluster);

@@ -3,10 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use prost::{
-    DecodeError, Message,
-    encoding::{self, DecodeContext, WireType},
-};
+use prost::{DecodeError, Message, encoding};
 use prost_types::{DescriptorProto, FieldDescriptorProto};
 use protocol::{
     command_line::without_arguments,
@@ -14,9 +11,10 @@ use protocol::{
     reason::without_cause,
 };
 
-use super::{
-    schema::{Schema, is_map_entry, message_in},
-    table::{Decisions, Rule},
+use super::table::{Decisions, Rule};
+use crate::access::logic::{
+    credentials,
+    schema::{EncodedField, Schema, is_map_entry, message_in},
 };
 
 /// The position of a message in [`FieldFilter::allowed`].
@@ -59,6 +57,33 @@ impl FieldFilter {
             filter.allowed.push(allowed);
         }
         filter
+    }
+
+    /// Returns a filter that leaves everything but the credentials of registries.
+    pub(super) fn of_credentials(schema: &Schema) -> Self {
+        let mut filter = Self::new(schema, &Decisions::new());
+        let carriers = schema.messages_around(credentials::MESSAGE);
+
+        for (name, message) in &schema.messages {
+            let treatment = |field: &FieldDescriptorProto| match message_in(field) {
+                _ if name == credentials::MESSAGE => Treatment::RewriteText(credentials::hide),
+                Some(inner) if carriers.contains(inner) => Treatment::Filter(filter.indexes[inner]),
+                Some(_) | None => Treatment::Copy,
+            };
+            let allowed = message
+                .field
+                .iter()
+                .map(|field| (field.number().cast_unsigned(), treatment(field)))
+                .collect();
+            filter.allowed[filter.indexes[name]] = allowed;
+        }
+        filter.responses.retain(|_, response| carriers.contains(response.as_str()));
+        filter
+    }
+
+    /// Whether it changes the responses of the method with this path.
+    pub(super) fn concerns(&self, path: &str) -> bool {
+        self.responses.contains_key(path)
     }
 
     fn allowed_fields(
@@ -163,32 +188,6 @@ fn append_program(mut command: Vec<EncodedField<'_>>, out: &mut Vec<u8>) {
 
     for (field, word) in command.iter().zip(without_arguments(words)) {
         encoding::string::encode(field.number, &word.to_owned(), out);
-    }
-}
-
-/// One field of an encoded message, or one item of a repeated field.
-struct EncodedField<'m> {
-    number: u32,
-    /// With its key and its length.
-    whole: &'m [u8],
-    /// Without them.
-    content: &'m [u8],
-}
-
-impl<'m> EncodedField<'m> {
-    /// Reads the first field, and advances `rest` to the next.
-    fn take_from(rest: &mut &'m [u8]) -> Result<Self, DecodeError> {
-        let from_key = *rest;
-        let (number, wire_type) = encoding::decode_key(rest)?;
-        let from_value = *rest;
-        encoding::skip_field(wire_type, number, rest, DecodeContext::default())?;
-
-        let whole = &from_key[..from_key.len() - rest.len()];
-        let mut content = &from_value[..from_value.len() - rest.len()];
-        if wire_type == WireType::LengthDelimited {
-            encoding::decode_varint(&mut content)?;
-        }
-        Ok(Self { number, whole, content })
     }
 }
 

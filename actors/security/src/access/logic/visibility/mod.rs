@@ -6,7 +6,6 @@
 
 mod changes;
 mod filter;
-mod schema;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -17,8 +16,8 @@ use prost::{DecodeError, Message};
 use protocol::{operator::OperatorRole, rpc::Rpc, wire};
 
 pub use self::changes::{select_for_operator, select_for_task};
-use self::{filter::FieldFilter, schema::Schema};
-use super::viewer;
+use self::filter::FieldFilter;
+use super::{schema::Schema, viewer};
 
 /// The reads of a deployer whose responses contain the join tokens.
 const WITH_TOKENS: [&str; 2] =
@@ -27,18 +26,41 @@ const WITH_TOKENS: [&str; 2] =
 static FILTER: LazyLock<FieldFilter> =
     LazyLock::new(|| FieldFilter::new(&Schema::of_protocol(), &table::decisions()));
 
-/// Whether the responses to a call must pass [`filter_response`]. `role` is `None` if the caller is no operator.
-pub fn is_filtered(rpc: &Rpc, role: Option<OperatorRole>) -> bool {
-    let is_for_task = rpc.path.starts_with(viewer::SERVICE);
-    let is_for_viewer = role == Some(OperatorRole::Viewer);
-    let hides_tokens = role == Some(OperatorRole::Deployer) && WITH_TOKENS.contains(&rpc.path);
+static CREDENTIAL_FILTER: LazyLock<FieldFilter> =
+    LazyLock::new(|| FieldFilter::of_credentials(&Schema::of_protocol()));
 
-    is_for_task || is_for_viewer || hides_tokens
+/// What the responses to a call lose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ResponseFilter {
+    /// All fields that the table does not allow.
+    ForViewer,
+    /// The credentials of registries.
+    ForDeployer,
 }
 
-/// Appends to `out` what a viewer may read of one encoded response.
-pub fn filter_response(rpc: &Rpc, response: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
-    FILTER.response(rpc.path, response, out)
+impl ResponseFilter {
+    /// Returns the filter that the responses to a call must pass. `role` is `None` if the caller is no operator.
+    pub fn of(rpc: &Rpc, role: Option<OperatorRole>) -> Option<Self> {
+        match role {
+            _ if rpc.path.starts_with(viewer::SERVICE) => Some(Self::ForViewer),
+            Some(OperatorRole::Viewer) => Some(Self::ForViewer),
+            Some(OperatorRole::Deployer) if WITH_TOKENS.contains(&rpc.path) => {
+                Some(Self::ForViewer)
+            }
+            Some(OperatorRole::Deployer) => {
+                CREDENTIAL_FILTER.concerns(rpc.path).then_some(Self::ForDeployer)
+            }
+            Some(OperatorRole::Admin) | None => None,
+        }
+    }
+
+    /// Appends to `out` what remains of one encoded response.
+    pub fn apply(self, rpc: &Rpc, response: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
+        match self {
+            Self::ForViewer => FILTER.response(rpc.path, response, out),
+            Self::ForDeployer => CREDENTIAL_FILTER.response(rpc.path, response, out),
+        }
+    }
 }
 
 /// Returns what a viewer may read of the status of a task.

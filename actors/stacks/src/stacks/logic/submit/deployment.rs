@@ -80,6 +80,9 @@ impl Submission {
         let mut submission = Self::new(view, &stack, request.ticket.take(), author, now)?;
         let mut cluster = cluster_snapshot::take(view, &stack.name, now);
         data_snapshot::add_request(&mut cluster.data, view, &request, places.as_ref());
+        if let Some(reach) = AuthorRights::new(view, &submission.author()).reach() {
+            data_snapshot::narrow(&mut cluster.data, reach);
+        }
 
         submission.places = places;
         submission.restrictions.clone_from(&request.restrictions);

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use actors_placement::bindings::admission;
+use actors_security::access::logic::projects::check_volume_names;
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
@@ -48,6 +49,14 @@ impl Submission {
         needs_objects: bool,
         random: &mut impl Rng,
     ) -> Result<(), ServiceRefusal> {
+        check_volume_names(view, &self.name, self.plan.planner.specs()).map_err(
+            |(spec, error)| ServiceRefusal {
+                name: spec.name().to_owned(),
+                position: self.plan.planner.position(spec.name()),
+                error,
+            },
+        )?;
+
         let steps = &self.plan.planned_steps;
         let rights = AuthorRights::new(view, &self.author());
         let mut copy = self.copy_with_ports_released(view, steps);

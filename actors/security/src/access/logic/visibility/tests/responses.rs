@@ -18,7 +18,7 @@ use protocol::{
 };
 
 use crate::access::logic::visibility::{
-    filter_response, of_task_status, select_for_operator, select_for_task, visible_part,
+    ResponseFilter, of_task_status, select_for_operator, select_for_task, visible_part,
 };
 
 const SECRET: &str = "hunter2";
@@ -149,7 +149,9 @@ fn field_without_a_rule_is_dropped() {
     prost::encoding::string::encode(999, &SECRET.to_owned(), &mut response);
 
     let mut visible = Vec::new();
-    filter_response(rpc::find(LIST_TASKS).unwrap(), &response, &mut visible).unwrap();
+    ResponseFilter::ForViewer
+        .apply(rpc::find(LIST_TASKS).unwrap(), &response, &mut visible)
+        .unwrap();
 
     assert_eq!(visible, known);
 }
@@ -260,6 +262,6 @@ proptest! {
         response.extend(damage);
         response.extend(rest);
 
-        filter_response(rpc::find(LIST_TASKS).unwrap(), &response, &mut Vec::new()).ok();
+        ResponseFilter::ForViewer.apply(rpc::find(LIST_TASKS).unwrap(), &response, &mut Vec::new()).ok();
     }
 }

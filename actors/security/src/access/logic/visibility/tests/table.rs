@@ -9,17 +9,19 @@ use protocol::{
     rpc,
 };
 
-use crate::access::logic::visibility::{
-    is_filtered,
+use crate::access::logic::{
     schema::{Schema, is_map_entry, message_in},
-    table::{Decisions, Rule, decisions},
+    visibility::{
+        ResponseFilter,
+        table::{Decisions, Rule, decisions},
+    },
 };
 
 /// Returns the responses of the methods that an operator or a task with the role can call.
 fn responses_to_viewers(schema: &Schema) -> Vec<&str> {
     let is_for_viewers = |path: &str| {
         let rpc = rpc::find(path).unwrap();
-        rpc.operator == Some(OperatorRole::Viewer) || is_filtered(rpc, None)
+        rpc.operator == Some(OperatorRole::Viewer) || ResponseFilter::of(rpc, None).is_some()
     };
 
     let responses = schema.responses.iter().filter(|(path, _)| is_for_viewers(path));

@@ -1,8 +1,11 @@
-//! The messages and methods of the protocol by their names.
+//! The messages and methods of the protocol by their names, and the fields of encoded messages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use prost::Message;
+use prost::{
+    DecodeError, Message,
+    encoding::{self, DecodeContext, WireType},
+};
 use prost_types::{
     DescriptorProto, FieldDescriptorProto, FileDescriptorSet, field_descriptor_proto::Type,
 };
@@ -11,6 +14,8 @@ use prost_types::{
 #[derive(Default)]
 pub(super) struct Schema {
     pub(super) messages: BTreeMap<String, DescriptorProto>,
+    /// The message that a method takes, by the path of the method.
+    pub(super) requests: BTreeMap<String, String>,
     /// The message with which a method responds, by the path of the method.
     pub(super) responses: BTreeMap<String, String>,
 }
@@ -29,11 +34,29 @@ impl Schema {
             for service in &file.service {
                 for method in &service.method {
                     let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
+                    schema.requests.insert(path.clone(), full_name(method.input_type()).to_owned());
                     schema.responses.insert(path, full_name(method.output_type()).to_owned());
                 }
             }
         }
         schema
+    }
+
+    /// Returns the name of a message, and those of all messages that can contain it at any depth.
+    pub(super) fn messages_around<'s>(&'s self, name: &'s str) -> BTreeSet<&'s str> {
+        let mut found = BTreeSet::from([name]);
+        let mut pending = vec![name];
+
+        while let Some(inner) = pending.pop() {
+            for (outer, message) in &self.messages {
+                if message.field.iter().any(|field| message_in(field) == Some(inner))
+                    && found.insert(outer)
+                {
+                    pending.push(outer);
+                }
+            }
+        }
+        found
     }
 
     fn add_message(&mut self, scope: &str, message: &DescriptorProto) {
@@ -58,4 +81,30 @@ pub(super) fn is_map_entry(message: &DescriptorProto) -> bool {
 /// Descriptors refer to a message with a leading dot.
 fn full_name(reference: &str) -> &str {
     reference.trim_start_matches('.')
+}
+
+/// One field of an encoded message, or one item of a repeated field.
+pub(super) struct EncodedField<'m> {
+    pub(super) number: u32,
+    /// With its key and its length.
+    pub(super) whole: &'m [u8],
+    /// Without them.
+    pub(super) content: &'m [u8],
+}
+
+impl<'m> EncodedField<'m> {
+    /// Reads the first field, and advances `rest` to the next.
+    pub(super) fn take_from(rest: &mut &'m [u8]) -> Result<Self, DecodeError> {
+        let from_key = *rest;
+        let (number, wire_type) = encoding::decode_key(rest)?;
+        let from_value = *rest;
+        encoding::skip_field(wire_type, number, rest, DecodeContext::default())?;
+
+        let whole = &from_key[..from_key.len() - rest.len()];
+        let mut content = &from_value[..from_value.len() - rest.len()];
+        if wire_type == WireType::LengthDelimited {
+            encoding::decode_varint(&mut content)?;
+        }
+        Ok(Self { number, whole, content })
+    }
 }
