@@ -40,7 +40,7 @@ pub mod only_try;
 pub mod operator;
 pub mod operator_grants;
 pub mod overlay;
-mod owning_project;
+pub mod owning_project;
 pub mod pem_file;
 mod project_command;
 pub mod project_path;

@@ -6,10 +6,16 @@ use crate::{
     wire::{Annotations, ContainerSpec, ServiceSpec, Task},
 };
 
+/// Gives an object that was created by hand to a project. Unlike with the label of stacks, `down` does not remove it.
+pub const OWNER_LABEL: &str = "swarm.project";
+
 impl Annotations {
     /// Returns the project of a network, a secret or a config.
     pub fn owning_project(&self) -> Option<&str> {
-        self.labels.get(NAMESPACE_LABEL).map(String::as_str)
+        self.labels
+            .get(NAMESPACE_LABEL)
+            .or_else(|| self.labels.get(OWNER_LABEL))
+            .map(String::as_str)
     }
 
     /// Returns the project of the service with these annotations. The job of a one-off run is in no stack, so only its
@@ -44,9 +50,13 @@ impl ContainerSpec {
 impl ServiceSpec {
     /// Returns `service NAME` for a text about the service `subject`. The operators of one project must not learn the names of another.
     pub fn described_to(&self, subject: &Self) -> String {
-        match (self.owning_project(), subject.owning_project()) {
-            (Some(own), Some(other)) if own != other => "a service of another project".to_owned(),
-            _ => format!("service {}", self.name()),
+        let is_foreign =
+            subject.owning_project().is_some_and(|project| self.owning_project() != Some(project));
+
+        if is_foreign {
+            "a service outside the project".to_owned()
+        } else {
+            format!("service {}", self.name())
         }
     }
 

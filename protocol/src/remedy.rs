@@ -119,6 +119,9 @@ commands! {
     create_secret(name) = "swarmctl secret create {name}";
     create_config(name) = "swarmctl config create {name}";
     create_network(name) = "swarmctl network create --name {name}";
+    share_volume(name, project) = "swarmctl volume share {name} {project}";
+    share_secret(name, project) = "swarmctl secret share {name} {project}";
+    share_image(name) = "swarmctl image share {name} PROJECT";
     renew_certificate(host) = "swarmctl http renew {host}";
     list_objects(kind) = "swarmctl {kind} ls";
     take_over_backups_in(context) = "swarmctl --context {context} backup take-over";

@@ -177,6 +177,28 @@ fn operator_survives_lost_managers_and_root_rotations_until_it_is_removed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+fn key_keeps_to_its_stack_through_a_follower() {
+    let swarm = Swarm::of(2);
+    let manager = &swarm.managers[0];
+    let folder = tempfile::tempdir().expect("a folder");
+    let limited = Context(folder.path().join("ci"));
+    let follower = swarm::address(&swarm.managers[1]);
+    manager.swarmctl(&format!("cluster operator create ci --role deployer --project shop --manager {follower} --output {}", limited.0.display()));
+
+    let file = folder.path().join("stack.yml");
+    fs::write(&file, "services: {web: {image: nginx, deploy: {replicas: 0}}}").expect("a file");
+    let deploy = format!("stack deploy --detach --resolve-image never -c {}", file.display());
+    manager.swarmctl(&format!("{deploy} law"));
+    manager.swarmctl("image share nginx shop");
+    limited.ok(&format!("{deploy} shop"));
+
+    let listed = limited.ok("service ls");
+    assert!(listed.contains("shop_web") && !listed.contains("law"), "{listed}");
+    limited.denied(&format!("{deploy} law"), "may not use project law");
+}
+
+#[test]
 fn refused_command_of_a_deployer_changes_nothing() {
     let manager = &Daemon::start();
     let folder = tempfile::tempdir().expect("a folder");

@@ -268,7 +268,7 @@ impl Services {
             .add_service(limited!(cluster_backups).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(control).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(viewer).max_encoding_message_size(ANSWER_BYTES_MAX))
-            .add_service(limited!(UpdatesServer::new(volumes.clone())))
+            .add_service(limited!(UpdatesServer::new(volumes)))
             .add_service(limited!(SharingServer::new(self.control.clone())))
             .add_service(limited!(PermissionsServer::new(permissions)))
             .add_service(limited!(stacks).max_encoding_message_size(ANSWER_BYTES_MAX))

@@ -15,6 +15,7 @@ use http_body_util::{BodyExt, BodyStream, StreamBody};
 use protocol::{
     image::ImageReference,
     operator::OperatorRole,
+    remedy,
     rpc::Rpc,
     swarm::{GetDistributionRequest, WantedImage, images_client::ImagesClient},
 };
@@ -177,7 +178,8 @@ impl<S: InnerServices> RequestGate<S> {
         answer.map(drop).map_err(|refusal| {
             Status::permission_denied(format!(
                 "Permission denied: a key for some projects may use the image {name:.300} only if its registry agrees: log in \
-                 and pass --with-registry-auth, or ask an admin to share the image. The lookup has failed with: {:.300}",
+                 and pass --with-registry-auth, or ask an admin to run {}. The lookup has failed with: {:.300}",
+ remedy::share_image(format!("{:.300}", ImageReference::of(&name).name)),
                 refusal.message()
             ))
         })

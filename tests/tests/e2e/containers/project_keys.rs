@@ -397,6 +397,31 @@ fn shared_network_and_volume_can_be_used_until_the_sharing_ends() {
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn secret_that_a_key_creates_by_hand_outlasts_down() {
+    let machine = Machine::start();
+    machine.run("cluster operator create ci --role deployer --project shop --output ci");
+    machine.write("Dockerfile", &format!("FROM {IMAGE}\n"));
+    machine.write("site/index.html", "by hand");
+    write_shop(
+        &machine,
+        "secrets: [shop_key], volumes: ['./site:/site:ro']",
+        "secrets: {shop_key: {external: true}}",
+    );
+
+    assert_has(
+        &refusal(&machine, "secret create shop_key --file site/index.html"),
+        "--label swarm.project=PROJECT",
+    );
+    as_ci(&machine, "secret create shop_key --file site/index.html --label swarm.project=shop");
+    for line in ["up", "down", "up"] {
+        as_ci(&machine, line);
+    }
+
+    assert_eq!(as_ci(&machine, "exec web cat /run/secrets/shop_key"), "by hand");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn image_of_a_registry_needs_an_own_login_which_no_deployer_can_read() {
     let machine = Machine::start();
     machine.run("cluster operator create ci --role deployer --project shop --output ci");

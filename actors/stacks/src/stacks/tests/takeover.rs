@@ -163,7 +163,7 @@ fn rollback_leaves_out_a_route_that_another_stack_has_now_and_says_so() {
     assert_eq!(warnings.len(), 1, "{findings:?}");
     assert_eq!(
         warnings[0].message,
-        "a_web: does not get the route shop.test back, because a service of another project has it now"
+        "a_web: does not get the route shop.test back, because a service outside the project has it now"
     );
 }
 

@@ -8,7 +8,8 @@ use actors_state::api::Error;
 use protocol::{
     cluster_image,
     defaults::SHARED_NAME_LABEL,
-    facts::labels::NAMESPACE_LABEL,
+    owning_project::OWNER_LABEL,
+    remedy,
     swarm::{SharedKind, StoredImage},
     wire::Annotations,
 };
@@ -90,7 +91,7 @@ impl Reach {
         let noun = kind.noun();
         let Some(project) = annotations.owning_project() else {
             return Err(self.denial(format!(
-                "create a {noun} outside its projects: add --label {NAMESPACE_LABEL}=PROJECT"
+                "create a {noun} outside its projects: add --label {OWNER_LABEL}=PROJECT"
             )));
         };
         self.check_project(project)?;
@@ -127,7 +128,8 @@ impl Reach {
         if is_usable {
             Ok(())
         } else {
-            Err(self.not_shared(SharedKind::SharedSecret, name, project))
+            let sharing = remedy::share_secret(format!("{name:.253}"), project);
+            Err(self.denial(format!("use secret {name:.253}: ask an admin to run {sharing}")))
         }
     }
 
@@ -136,7 +138,7 @@ impl Reach {
         if self.may_name_volume(volume) {
             Ok(())
         } else {
-            Err(self.not_shared(SharedKind::SharedVolume, volume, project))
+            Err(self.volume_not_shared(volume, project))
         }
     }
 
@@ -189,24 +191,33 @@ impl Reach {
         };
         self.check_project(project)?;
 
-        if pushed.tags.is_empty() {
-            return Ok(());
+        if pushed.tags.is_empty() { Ok(()) } else { self.check_tagging(project, &pushed.name) }
+    }
+
+    /// The first tag of a name reserves that name, so it must be one that no other project would choose.
+    fn check_tagging(&self, project: &str, name: &str) -> Result<(), Error> {
+        let (tagged, untagged): (Vec<_>, Vec<_>) =
+            image_versions(&self.view, name).partition(|version| !version.tags.is_empty());
+        let is_named_after_project = name
+            .strip_prefix(&project.to_lowercase())
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with(['-', '_', '/']));
+        if tagged.is_empty() && !is_named_after_project {
+            return Err(self.denial(format!(
+                "give a new image the name {name:.253}: begin it with {project}- or {project}/"
+            )));
         }
 
-        let mut tagged =
-            image_versions(&self.view, &pushed.name).filter(|version| !version.tags.is_empty());
         let may_replace = |version: &StoredImage| {
-            let has_no_owner = version
-                .projects
-                .iter()
-                .all(|project| project == NO_PROJECT || self.has_project(project));
-            self.owns_image(version) || (has_no_owner && self.is_only_user_of(&pushed.name))
+            let has_no_owner =
+                version.projects.iter().all(|owner| owner == NO_PROJECT || self.has_project(owner));
+            self.owns_image(version) || (has_no_owner && self.is_only_user_of(name))
         };
-        if tagged.all(|version| may_replace(&version)) {
-            Ok(())
+        let is_free = if tagged.is_empty() {
+            untagged.is_empty() || untagged.iter().any(|version| self.may_use_image(version))
         } else {
-            Err(self.taken("image", &pushed.name))
-        }
+            tagged.iter().all(may_replace)
+        };
+        if is_free { Ok(()) } else { Err(self.taken("image", name)) }
     }
 
     /// Whether the operator's services run an image of the cluster with this name, and no others do.
@@ -237,10 +248,17 @@ impl Reach {
         ))
     }
 
-    pub(super) fn not_shared(&self, kind: SharedKind, name: &str, project: &str) -> Error {
-        let noun = kind.noun();
+    /// Returns the refusal of a volume that is neither shared nor new.
+    pub(super) fn volume_not_shared(&self, volume: &str, project: &str) -> Error {
+        // A file has hit on the volume of a project with a similar name, which is no reason to share it.
+        if self.is_own_name(volume)
+            && self.volumes.of(volume).is_some_and(|owners| !owners.is_empty())
+        {
+            return self.taken("volume name", volume);
+        }
 
-        self.denial(format!("use {noun} {name:.253}: ask an admin to run `swarmctl {noun} share {name:.253} {project}`, or let the compose file create one whose name begins with {project}_"))
+        let sharing = remedy::share_volume(format!("{volume:.253}"), project);
+        self.denial(format!("use volume {volume:.253}: declare a volume without `name` and `external`, or ask an admin to run {sharing}"))
     }
 }
 

@@ -8,7 +8,6 @@ use protocol::{
     objects::Service,
     release::ClientProgram,
     settings,
-    swarm::SharedKind,
     wire::{Mount, ServiceSpec},
 };
 
@@ -159,11 +158,7 @@ impl SpecCheck<'_> {
 
         // A new volume without the label would have no owner, and another project could create it too.
         if creating_project(mount).is_none() && !self.reach.may_use_volume(&mount.source) {
-            return Err(self.reach.not_shared(
-                SharedKind::SharedVolume,
-                &mount.source,
-                self.project,
-            ));
+            return Err(self.reach.volume_not_shared(&mount.source, self.project));
         }
 
         self.reach.check_volume(self.project, &mount.source)?;

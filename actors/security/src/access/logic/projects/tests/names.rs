@@ -158,3 +158,20 @@ fn removed_operator_reaches_nothing() {
 
     assert_eq!(reach.visible_view().services().count(), 0);
 }
+
+#[test]
+fn first_tag_cannot_reserve_a_name_that_another_project_would_choose() {
+    let mut world = World::new();
+    let built = StoredImage { name: "shop-a-web".into(), tags: Vec::new(), ..stored_image("law") };
+    world.write(|tx| tx.put_state(&built.key(), &built)).unwrap();
+    let refusal = |name: &str| {
+        world.refusal(
+            "/swarm.v1.ClusterImages/CommitPush",
+            &StoredImage { name: name.into(), ..stored_image("shop") },
+        )
+    };
+
+    assert_eq!(refusal("shop/tools"), "");
+    assert!(refusal("law-staging-web").contains("begin it with shop-"));
+    assert!(refusal("shop-a-web").contains("take the image"));
+}

@@ -168,6 +168,6 @@ fn unbound_volume_keeps_its_owner_after_its_service() {
 
     world.assert_refuses(
         with_volume(spec("shop", "new"), "shop_a_data", Some("shop")),
-        "use volume shop_a_data",
+        "take the volume name shop_a_data",
     );
 }

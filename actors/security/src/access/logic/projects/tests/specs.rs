@@ -39,9 +39,12 @@ fn name_of_a_project_that_begins_with_the_own_is_foreign() {
     world.assert_refuses(spec("shop", "a_b"), "take the service name shop_a_b");
     world.assert_refuses(
         with_volume(new_service(), "shop_a_data", Some("shop")),
-        "use volume shop_a_data",
+        "take the volume name shop_a_data",
     );
-    world.assert_refuses(with_volume(new_service(), "shop_a_data", None), "use volume shop_a_data");
+    world.assert_refuses(
+        with_volume(new_service(), "shop_a_data", None),
+        "take the volume name shop_a_data",
+    );
     world.assert_allows(with_volume(new_service(), "shop_a_other", Some("shop")));
 }
 
