@@ -8,9 +8,7 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
-use protocol::wire::ServiceSpec;
-use std::collections::BTreeSet;
-use std::{num::ParseIntError, time::Duration};
+use std::{collections::BTreeSet, num::ParseIntError, time::Duration};
 
 use clap::Args;
 use prost_types::Timestamp;
@@ -138,7 +136,7 @@ pub(crate) async fn of_services(
                     service
                         .spec
                         .as_ref()
-                        .and_then(ServiceSpec::owning_project)
+                        .and_then(|spec| spec.owning_project())
                         .unwrap_or_default()
                         .to_owned(),
                 );

@@ -4,7 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use prost::bytes::Bytes;
-use protocol::wire::{Driver, SecretSpec};
+use protocol::{
+    owning_project::OWNER_LABEL,
+    wire::{Annotations, Driver, Secret, SecretSpec},
+};
 use swarm_client::Error;
 
 use super::{PayloadKind, versions};
@@ -51,6 +54,7 @@ pub(super) async fn create(
     let mut client = connection.open().await?;
     let found = client.payloads(kind, versions::filters(&annotations.name)).await?;
     if flags.replace {
+        inherit_owner(&mut annotations, &found);
         versions::name_next(&mut annotations, &found);
     } else {
         versions::check_first(kind, &annotations.name, &found)?;
@@ -68,4 +72,16 @@ pub(super) async fn create(
         text::findings::print(&routes::renewal_findings(&client, &shared_name, &data).await);
     }
     text::print_line(id)
+}
+
+/// Keeps a new version in the project of the newest one, unless it names a project itself.
+fn inherit_owner(new: &mut Annotations, found: &[Secret]) {
+    let newest = versions::newest(&new.name, found)
+        .and_then(|newest| newest.spec.as_ref()?.annotations.as_ref());
+
+    if let Some(project) = newest.and_then(Annotations::owning_project)
+        && new.owning_project().is_none()
+    {
+        new.labels.insert(OWNER_LABEL.to_owned(), project.to_owned());
+    }
 }

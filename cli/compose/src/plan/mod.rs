@@ -150,25 +150,40 @@ impl StackPlan {
         let mut service = PlannedService { wanted, running, spec: None };
         check_mode(&service)?;
 
-        service.spec = self.changed_spec(&service);
+        let is_unchanged = |spec: &ServiceSpec| {
+            service
+                .running_spec()
+                .is_some_and(|running| differs_only_in_hidden_credentials(running, spec))
+        };
+        service.spec = self.changed_spec(&service).filter(|spec| !is_unchanged(spec));
         self.services.push(service);
         Ok(())
     }
 
     /// Returns the spec that a service gets with the objects that are known now; none if it has it.
     fn changed_spec(&self, service: &PlannedService) -> Option<ServiceSpec> {
-        let mut spec = self.references.resolve(&service.wanted.spec);
-        let Some(running) = service.running_spec() else { return Some(spec) };
-
-        // A deployer cannot read the stored credentials, so it takes them for the same. The leader compares the real ones.
-        let stored = running.container().and_then(|container| container.pull_options.as_ref());
-        if let Some(container) = spec.container_mut()
-            && stored.is_some_and(|options| options.registry_auth == CREDENTIALS_STAND_IN)
-        {
-            container.pull_options = None;
+        let spec = self.references.resolve(&service.wanted.spec);
+        match service.running_spec() {
+            Some(running) => compare::updated(running, spec),
+            None => Some(spec),
         }
-        compare::updated(running, spec)
     }
+}
+
+/// Whether a spec differs from the running one only in credentials that a deployer cannot read. Only the leader knows
+/// whether these are new, so the plan does not announce an update.
+fn differs_only_in_hidden_credentials(running: &ServiceSpec, wanted: &ServiceSpec) -> bool {
+    let stored = running.container().and_then(|container| container.pull_options.as_ref());
+    let Some(stand_in) = stored.filter(|options| options.registry_auth == CREDENTIALS_STAND_IN)
+    else {
+        return false;
+    };
+
+    let mut with_stand_in = wanted.clone();
+    if let Some(container) = with_stand_in.container_mut() {
+        container.pull_options = Some(stand_in.clone());
+    }
+    compare::updated(running, with_stand_in).is_none()
 }
 
 fn check_mode(service: &PlannedService) -> Result<(), Diagnostic> {

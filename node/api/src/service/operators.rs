@@ -175,13 +175,16 @@ impl<S: InnerServices> RequestGate<S> {
         let answer = registries
             .get_distribution(GetDistributionRequest { image: name.clone(), registry_auth })
             .await;
-        answer.map(drop).map_err(|refusal| {
-            Status::permission_denied(format!(
-                "Permission denied: a key for some projects may use the image {name:.300} only if its registry agrees: log in \
-                 and pass --with-registry-auth, or ask an admin to run {}. The lookup has failed with: {:.300}",
- remedy::share_image(format!("{:.300}", ImageReference::of(&name).name)),
-                refusal.message()
-            ))
-        })
+        answer.map(drop).map_err(|refusal| unproven_image(&name, &refusal))
     }
+}
+
+fn unproven_image(image: &str, refusal: &Status) -> Status {
+    let sharing = remedy::share_image(format!("{:.300}", ImageReference::of(image).name));
+    let cause = refusal.message();
+
+    Status::permission_denied(format!(
+        "Permission denied: a key for some projects may use the image {image:.300} only if its registry agrees: log in \
+         and pass --with-registry-auth, or ask an admin to run {sharing}. The lookup has failed with: {cause:.300}"
+    ))
 }

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// `me:wrong` in base64.
-const WRONG_LOGIN: &str = "bWU6d3Jvbmc=";
+pub(super) const WRONG_LOGIN: &str = "bWU6d3Jvbmc=";
 
 /// How long a node keeps an image that it has just pulled.
 const REMOVAL_DELAY: Duration = Duration::from_secs(35);

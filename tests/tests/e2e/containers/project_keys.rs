@@ -1,11 +1,14 @@
 //! The key `ci` has the project `shop` and its previews. The project `zebra` on the same machine belongs to another client.
 
-use std::io::{Read, Write};
+use std::{
+    collections::BTreeSet,
+    io::{Read, Write},
+};
 
 use protocol::image::CREDENTIALS_STAND_IN;
 
 use super::{
-    images::log_in,
+    images::{WRONG_LOGIN, log_in},
     project_key_calls::{check_narrowed_methods, respond},
     project_machine::Machine,
     registry::{LOGIN, Registry},
@@ -413,6 +416,8 @@ fn secret_that_a_key_creates_by_hand_outlasts_down() {
         "--label swarm.project=PROJECT",
     );
     as_ci(&machine, "secret create shop_key --file site/index.html --label swarm.project=shop");
+    // An admin's version stays in the project.
+    machine.run("secret create shop_key --replace --file site/index.html");
     for line in ["up", "down", "up"] {
         as_ci(&machine, line);
     }
@@ -460,8 +465,26 @@ fn image_of_a_registry_needs_an_own_login_which_no_deployer_can_read() {
             );
         }
     }
-    assert!(
-        !respond(&machine, "admin", "/docker.swarmkit.v1.Control/ListServices", &[])
-            .contains(CREDENTIALS_STAND_IN)
-    );
+    new_login_replaces_the_stored_one(&machine, &registry);
+}
+
+fn new_login_replaces_the_stored_one(machine: &Machine, registry: &Registry) {
+    let stored = || {
+        let services = respond(machine, "admin", "/docker.swarmkit.v1.Control/ListServices", &[]);
+        assert!(!services.contains(CREDENTIALS_STAND_IN));
+        BTreeSet::from_iter(
+            services
+                .match_indices("eyJ")
+                .map(|(start, _)| services[start..].chars().take(60).collect::<String>()),
+        )
+    };
+    as_ci(machine, "up --with-registry-auth");
+    let before = stored();
+    let plan = as_ci(machine, "up --with-registry-auth --dry-run --format json");
+    assert!(plan.contains("\"keep\"") && !plan.contains("\"update\""), "{plan}");
+
+    log_in(machine.folder.path(), registry, WRONG_LOGIN);
+    as_ci(machine, "up --with-registry-auth");
+
+    assert!(!stored().is_subset(&before));
 }

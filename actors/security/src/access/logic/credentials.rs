@@ -35,7 +35,7 @@ struct StoredCredentials<'a> {
 impl StoredCredentials<'_> {
     /// Returns stored credentials for the registry of an image: those of the service with that name, or else those that any
     /// service has for the same repository, or else for another one.
-    fn find(&self, service: &str, image: &str) -> Option<&str> {
+    fn find(&self, service: Option<&str>, image: &str) -> Option<&str> {
         // A limited operator could otherwise use them for the images of other projects.
         if self.reach.is_some_and(|reach| !reach.may_use_repository(image)) {
             return None;
@@ -44,14 +44,14 @@ impl StoredCredentials<'_> {
         let is_reachable = |service: &&Arc<Service>| {
             self.reach.is_none_or(|reach| reach.owns_service(&service.spec))
         };
-        let named = self.view.service_named(service).filter(is_reachable);
+        let named = service.and_then(|name| self.view.service_named(name)).filter(is_reachable);
 
         best_credentials(named.into_iter(), image)
             .or_else(|| best_credentials(self.view.services().filter(is_reachable), image))
     }
 
     /// Replaces a stand-in. Without stored credentials, it becomes empty.
-    fn restore(&self, service: &str, image: &str, credentials: &mut String) {
+    fn restore(&self, service: Option<&str>, image: &str, credentials: &mut String) {
         if credentials == STAND_IN {
             self.find(service, image).unwrap_or_default().clone_into(credentials);
         }
@@ -67,7 +67,7 @@ impl StoredCredentials<'_> {
             return;
         };
 
-        self.restore(&service, &container.image, &mut options.registry_auth);
+        self.restore(Some(&service), &container.image, &mut options.registry_auth);
         container.pull_options.take_if(|options| options.registry_auth.is_empty());
     }
 
@@ -143,12 +143,12 @@ pub fn restore(
         }),
         "/swarm.v1.Projects/PullImage" => edit(message, |request: &mut swarm::PullImageRequest| {
             if let Some(image) = &mut request.image {
-                stored.restore("", &image.name, &mut image.registry_auth);
+                stored.restore(None, &image.name, &mut image.registry_auth);
             }
         }),
         "/swarm.v1.Images/GetDistribution" => {
             edit(message, |request: &mut swarm::GetDistributionRequest| {
-                stored.restore("", &request.image, &mut request.registry_auth);
+                stored.restore(None, &request.image, &mut request.registry_auth);
             })
         }
         _ => Ok(None),

@@ -119,7 +119,9 @@ impl SpecCheck<'_> {
         if is_on_default_bridge(spec)
             && !self.stored.is_some_and(|stored| is_on_default_bridge(&stored.spec))
         {
-            return Err(reach.denial("use the default bridge of the engine, which all projects would share: give the service a network of its project"));
+            let refused = "use the default bridge of the engine, which all projects would share: \
+                           give the service a network of its project";
+            return Err(reach.denial(refused));
         }
 
         let stored_names = self

@@ -6,6 +6,7 @@ use protocol::{
     operator::{self, Operator, OperatorRole},
     operator_grants::matches,
     swarm::{ObjectSharing, OperatorGrants, SharedKind},
+    wire::Annotations,
 };
 
 use super::{
@@ -18,7 +19,11 @@ const RECORDS_MAX: usize = 16;
 
 /// Lets a limited operator deploy the service again, with the same objects. Beyond the limits, an admin has to share the rest.
 pub fn keep_uses(tx: &mut Transaction, service: &Service) {
-    let Some(project) = service.spec.owning_project() else { return };
+    // The job of a run names its project only in its container, and uses what its service does.
+    let Some(project) = service.spec.annotations.as_ref().and_then(Annotations::owning_project)
+    else {
+        return;
+    };
     let mut objects = objects_of(tx, &VolumeOwners::new(tx), service);
     objects.retain(|object| {
         if object.owner == project {
@@ -35,18 +40,18 @@ pub fn keep_uses(tx: &mut Transaction, service: &Service) {
     if deployers.is_empty() {
         return;
     }
-    // With a pattern in place of the name, the previews of one key need only one entry.
-    let pattern = deployers
-        .iter()
-        .flat_map(|grants| &grants.projects)
-        .filter(|pattern| matches(pattern, project))
-        .max_by_key(|pattern| pattern.len());
+    // A preview never returns, and each one would add its name.
+    let is_preview =
+        tx.project_data(project).is_some_and(|record| !record.disposable_by.is_empty());
+    let needs_sharing = !is_preview && deployers.iter().any(|grants| grants.has_project(project));
 
     for object in objects.iter().take(RECORDS_MAX) {
         let mut projects = object.shared_with(tx);
         if object.owner != project {
-            let Some(pattern) = pattern else { continue };
-            projects.push(pattern.clone());
+            if !needs_sharing {
+                continue;
+            }
+            projects.push(project.to_owned());
         }
         store(tx, object, &ObjectSharing { owner: object.owner.clone(), projects }).ok();
     }

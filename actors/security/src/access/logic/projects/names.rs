@@ -198,22 +198,21 @@ impl Reach {
     fn check_tagging(&self, project: &str, name: &str) -> Result<(), Error> {
         let (tagged, untagged): (Vec<_>, Vec<_>) =
             image_versions(&self.view, name).partition(|version| !version.tags.is_empty());
-        let is_named_after_project = name
-            .strip_prefix(&project.to_lowercase())
-            .is_some_and(|rest| rest.is_empty() || rest.starts_with(['-', '_', '/']));
-        if tagged.is_empty() && !is_named_after_project {
+        if tagged.is_empty() && !is_image_named_after(project, name) {
             return Err(self.denial(format!(
                 "give a new image the name {name:.253}: begin it with {project}- or {project}/"
             )));
         }
 
         let may_replace = |version: &StoredImage| {
-            let has_no_owner =
+            let has_no_foreign_owner =
                 version.projects.iter().all(|owner| owner == NO_PROJECT || self.has_project(owner));
-            self.owns_image(version) || (has_no_owner && self.is_only_user_of(name))
+            self.owns_image(version) || (has_no_foreign_owner && self.is_only_user_of(name))
         };
         let is_free = if tagged.is_empty() {
-            untagged.is_empty() || untagged.iter().any(|version| self.may_use_image(version))
+            // Both `shop` and `shop-a` could choose `shop-a-web`.
+            let mut owners = untagged.iter().flat_map(|version| &version.projects);
+            !owners.any(|owner| !self.has_project(owner) && is_image_named_after(owner, name))
         } else {
             tagged.iter().all(may_replace)
         };
@@ -260,6 +259,11 @@ impl Reach {
         let sharing = remedy::share_volume(format!("{volume:.253}"), project);
         self.denial(format!("use volume {volume:.253}: declare a volume without `name` and `external`, or ask an admin to run {sharing}"))
     }
+}
+
+fn is_image_named_after(project: &str, name: &str) -> bool {
+    name.strip_prefix(&project.to_lowercase())
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with(['-', '_', '/']))
 }
 
 fn unknown_image(image: &str) -> Error {

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::LazyLock};
 
 use actors_state::api::Error;
+use logins::registry_of;
 use prost::Message;
 use prost_types::{
     FieldDescriptorProto,
@@ -259,7 +260,11 @@ impl<'r> RequestCheck<'r> {
 
         for container in readings(spec).iter().filter_map(ServiceSpec::container) {
             let sent = container.pull_options.clone().unwrap_or_default().registry_auth;
-            images_of(container).try_for_each(|image| self.check_pulled_image(image, &sent))?;
+            for image in images_of(container) {
+                // The credentials must not go to another registry.
+                let is_same_registry = registry_of(image) == registry_of(&container.image);
+                self.check_pulled_image(image, if is_same_registry { &sent } else { "" })?;
+            }
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use protocol::{
     cluster_image,
     objects::Service,
     operator_grants::{GRANTS_MAX, matches, parse_pattern},
-    swarm::{ChangeSharingRequest, ObjectSharing, SharedKind},
+    swarm::{ChangeSharingRequest, HttpRoute, ObjectSharing, SharedKind},
 };
 
 use super::ownership::{
@@ -130,13 +130,19 @@ pub(super) fn objects_of(
 fn check_unused(view: &View, object: &OwnedObject, pattern: &str) -> Result<(), Error> {
     let volumes = VolumeOwners::new(view);
     let runs_image = |service: &Service| {
-        let containers = recent_specs(service).filter_map(|spec| spec.container());
+        let history = service.history.iter().map(|earlier| &*earlier.spec);
+        let containers = recent_specs(service).chain(history).filter_map(|spec| spec.container());
         containers
             .flat_map(images_of)
             .any(|image| OwnedObject::of_repository(image).name == object.name)
     };
+    let has_in_route = |service: &Service| {
+        let routes = recent_specs(service).flat_map(|spec| &spec.http);
+        routes.flat_map(HttpRoute::secrets).any(|name| name.eq_ignore_ascii_case(&object.name))
+    };
     let uses_object = |service: &Service| match object.kind {
         SharedKind::SharedImage => runs_image(service),
+        SharedKind::SharedSecret if has_in_route(service) => true,
         SharedKind::SharedNetwork
         | SharedKind::SharedVolume
         | SharedKind::SharedSecret

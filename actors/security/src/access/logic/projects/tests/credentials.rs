@@ -65,3 +65,19 @@ fn credentials_for_the_same_repository_precede_others_of_the_registry() {
     assert_eq!(restored("registry.test/shop/app:2", false), "shop_login");
     assert_eq!(restored("registry.test/law/app:2", false), "law_login");
 }
+
+#[test]
+fn registry_of_a_mounted_image_is_asked_without_the_login_for_another() {
+    let mut sent = spec("shop", "new");
+    container(&mut sent).pull_options =
+        Some(wire::container_spec::PullOptions { registry_auth: "own".into() });
+    container(&mut sent).options.push("image-mount=/tools==other.test/tools:1".into());
+
+    let request = wire::CreateServiceRequest { spec: Some(sent) }.encode_to_vec();
+    let asked = World::new().check_encoded(CREATE_SERVICE, &request).unwrap();
+
+    assert_eq!(
+        asked,
+        [WantedImage { name: "other.test/tools:1".into(), registry_auth: String::new() }]
+    );
+}

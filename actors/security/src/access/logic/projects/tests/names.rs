@@ -91,10 +91,11 @@ fn kept_logs_are_those_of_own_projects() {
 fn untagged_image_of_another_project_does_not_block_a_name() {
     let mut world = World::new();
     let squatting =
-        StoredImage { name: "shop-web".into(), tags: Vec::new(), ..stored_image("law") };
+        StoredImage { name: "shop-tools".into(), tags: Vec::new(), ..stored_image("law") };
     world.write(|tx| tx.put_state(&squatting.key(), &squatting)).unwrap();
 
-    assert_eq!(world.refusal("/swarm.v1.ClusterImages/CommitPush", &stored_image("shop")), "");
+    let own = StoredImage { name: "shop-tools".into(), ..stored_image("shop") };
+    assert_eq!(world.refusal("/swarm.v1.ClusterImages/CommitPush", &own), "");
 }
 
 #[test]
@@ -162,7 +163,8 @@ fn removed_operator_reaches_nothing() {
 #[test]
 fn first_tag_cannot_reserve_a_name_that_another_project_would_choose() {
     let mut world = World::new();
-    let built = StoredImage { name: "shop-a-web".into(), tags: Vec::new(), ..stored_image("law") };
+    let built =
+        StoredImage { name: "shop-a-web".into(), tags: Vec::new(), ..stored_image("shop-a") };
     world.write(|tx| tx.put_state(&built.key(), &built)).unwrap();
     let refusal = |name: &str| {
         world.refusal(

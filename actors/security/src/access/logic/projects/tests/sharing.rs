@@ -171,3 +171,41 @@ fn unbound_volume_keeps_its_owner_after_its_service() {
         "take the volume name shop_a_data",
     );
 }
+
+#[test]
+fn use_is_recorded_for_its_project_alone() {
+    let mut world = World::new();
+    world.write(|tx| create_service(tx, with_network(spec("shop-pr-1", "web"), "law_net")));
+    let removed = world.view.service(&"shop-pr-1_web".into()).unwrap().clone();
+
+    world.write(|tx| keep_uses(tx, &removed));
+
+    let question = ChangeSharingRequest { name: "law_net".into(), ..Default::default() };
+    assert_eq!(world.write(|tx| change_sharing(tx, &question)).unwrap().projects, ["shop-pr-1"]);
+}
+
+#[test]
+fn secret_of_a_route_cannot_be_unshared() {
+    let mut world = World::new();
+    world.share(SharedKind::SharedSecret, "law_secret", "shop");
+    world.write(|tx| {
+        create_service(
+            tx,
+            with_route(spec("shop", "site"), "host=www.shop.test,tls=secret:law_secret"),
+        )
+    });
+
+    let request = ChangeSharingRequest {
+        kind: SharedKind::SharedSecret.into(),
+        name: "law_secret".into(),
+        removed_projects: vec!["shop".into()],
+        ..Default::default()
+    };
+    assert!(
+        world
+            .write(|tx| change_sharing(tx, &request))
+            .unwrap_err()
+            .to_string()
+            .contains("shop_site uses")
+    );
+}
