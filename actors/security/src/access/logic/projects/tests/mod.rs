@@ -32,6 +32,7 @@ struct World {
     view: View,
 }
 
+#[expect(clippy::unnecessary_wraps, reason = "every spec has them as an option")]
 fn annotations(project: &str, name: &str) -> Option<Annotations> {
     Some(Annotations {
         name: name.to_owned(),

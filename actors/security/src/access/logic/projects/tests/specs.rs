@@ -343,10 +343,7 @@ fn service_that_is_not_deployed_needs_no_grant() {
         ..Default::default()
     };
     let deployment = DeploymentChange { project: Some(project), ..Default::default() };
-    let request = ChangeRequest {
-        change: Some(Change::Deployment(Box::new(deployment))),
-        ..Default::default()
-    };
+    let request = ChangeRequest { change: Some(Change::Deployment(Box::new(deployment))) };
 
     assert_eq!(World::new().refusal("/swarm.v1.Changes/Submit", &request), "");
 }
