@@ -16,7 +16,7 @@ use protocol::{
 
 use super::{
     deployer::decode,
-    projects::{Reach, recent_specs},
+    projects::{Reach, all_specs},
 };
 
 /// The message that has the credentials, and nothing else.
@@ -89,9 +89,7 @@ fn best_credentials<'v>(
     services: impl Iterator<Item = &'v Arc<Service>>,
     image: &str,
 ) -> Option<&'v str> {
-    let specs = services.flat_map(|service| {
-        recent_specs(service).chain(service.history.iter().map(|earlier| &*earlier.spec))
-    });
+    let specs = services.flat_map(|service| all_specs(service));
     let containers = specs
         .filter_map(ServiceSpec::container)
         .filter(|stored| registry_of(&stored.image) == registry_of(image));

@@ -13,7 +13,7 @@ mod sharing;
 #[cfg(test)]
 mod tests;
 
-pub(super) use self::ownership::recent_specs;
+pub(super) use self::ownership::all_specs;
 pub use self::{
     kept_uses::keep_uses,
     ownership::check_volume_names,

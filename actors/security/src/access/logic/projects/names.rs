@@ -48,7 +48,7 @@ impl Reach {
         }
 
         Err(self.denial(format!(
-            "use the service name {name:.64}: it is not one of its projects, so choose another"
+            "use the service name {name:.64}: it is outside its projects, so choose another"
         )))
     }
 
@@ -150,8 +150,8 @@ impl Reach {
         }
     }
 
-    /// Checks a reference to an image of the cluster. With a digest, it may name an image that is not pushed yet: whoever
-    /// knows the digest of an image has seen its content.
+    /// Checks a reference to an image of the cluster. With a digest, it may name an image that is not pushed yet: a client
+    /// that knows the digest of an image has seen its content.
     pub(super) fn check_stored_image(&self, image: &str) -> Result<(), Error> {
         let Some(wanted) = cluster_image::reference(image) else {
             return Err(unknown_image(image));

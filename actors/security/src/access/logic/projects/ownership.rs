@@ -116,12 +116,15 @@ pub(super) fn project_of_task<'v>(view: &'v View, task: &'v Task) -> Option<&'v 
 }
 
 /// Returns the spec of a service, and those that a rollback can restore without a choice.
-pub(in crate::access::logic) fn recent_specs(
-    service: &Service,
-) -> impl Iterator<Item = &ServiceSpec> {
+pub(super) fn recent_specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
     [Some(&*service.spec), service.previous_spec.as_deref(), service.stable_spec_copy()]
         .into_iter()
         .flatten()
+}
+
+/// Returns the recent specs of a service, and those of its history.
+pub(in crate::access::logic) fn all_specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
+    recent_specs(service).chain(service.history.iter().map(|earlier| &*earlier.spec))
 }
 
 /// Returns the mounts of a spec that name a volume.

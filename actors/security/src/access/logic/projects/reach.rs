@@ -15,8 +15,8 @@ use protocol::{
 };
 
 use super::ownership::{
-    NO_PROJECT, OwnedObject, VolumeOwners, images_of, is_named_after, labelled_objects_of,
-    project_of_task, recent_specs, sharing_key, volume_mounts,
+    NO_PROJECT, OwnedObject, VolumeOwners, all_specs, images_of, is_named_after,
+    labelled_objects_of, project_of_task, recent_specs, sharing_key, volume_mounts,
 };
 
 /// The part of one view that a limited operator reaches.
@@ -56,12 +56,7 @@ impl Uses {
         }
 
         // An image that was pushed before projects owned images is known only by its uses.
-        let history = service.history.iter().map(|earlier| &*earlier.spec);
-        for image in recent_specs(service)
-            .chain(history)
-            .filter_map(ServiceSpec::container)
-            .flat_map(images_of)
-        {
+        for image in all_specs(service).filter_map(ServiceSpec::container).flat_map(images_of) {
             match cluster_image::reference(image) {
                 Some(stored) => self
                     .stored_images
@@ -199,7 +194,7 @@ impl Reach {
         }
 
         let projects = self.grants.projects.join(", ");
-        Err(self.denial(format!("use project {project:.64}, but only {projects:.300}: name your project with -p, or ask an admin")))
+        Err(self.denial(format!("use project {project:.64}; it has {projects:.300}: name one of these with -p, or ask an admin")))
     }
 
     /// Checks that a new object of a project has a name which no other project could want for its own.

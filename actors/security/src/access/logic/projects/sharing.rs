@@ -14,8 +14,9 @@ use protocol::{
 };
 
 use super::ownership::{
-    NO_PROJECT, OwnedObject, VolumeOwners, creating_project, has_binding, image_versions,
-    images_of, is_named_after, labelled_objects_of, recent_specs, sharing_key, volume_mounts,
+    NO_PROJECT, OwnedObject, VolumeOwners, all_specs, creating_project, has_binding,
+    image_versions, images_of, is_named_after, labelled_objects_of, recent_specs, sharing_key,
+    volume_mounts,
 };
 
 /// How many objects can be shared.
@@ -130,8 +131,7 @@ pub(super) fn objects_of(
 fn check_unused(view: &View, object: &OwnedObject, pattern: &str) -> Result<(), Error> {
     let volumes = VolumeOwners::new(view);
     let runs_image = |service: &Service| {
-        let history = service.history.iter().map(|earlier| &*earlier.spec);
-        let containers = recent_specs(service).chain(history).filter_map(|spec| spec.container());
+        let containers = all_specs(service).filter_map(|spec| spec.container());
         containers
             .flat_map(images_of)
             .any(|image| OwnedObject::of_repository(image).name == object.name)
