@@ -8,6 +8,7 @@ use actors_state::{
 };
 use protocol::{
     cluster_image,
+    image::ImageReference,
     objects::Service,
     operator_grants::{GRANTS_MAX, matches, parse_pattern},
     swarm::{ChangeSharingRequest, HttpRoute, ObjectSharing, SharedKind},
@@ -63,6 +64,13 @@ fn find(view: &View, kind: SharedKind, name: &str) -> Result<OwnedObject, Error>
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
         return Err(Error::invalid(format!("a name has 1 to {NAME_BYTES_MAX} bytes")));
     }
+
+    // As for `image rm`, the name of a pushed image needs no prefix.
+    let is_pushed_image = kind == SharedKind::SharedImage
+        && image_versions(view, ImageReference::of(name).name)
+            .any(|version| !version.tags.is_empty());
+    let name =
+        &if is_pushed_image { format!("{}{name}", cluster_image::PREFIX) } else { name.to_owned() };
 
     let mut found = match (kind, cluster_image::reference(name)) {
         (SharedKind::SharedVolume, _) => {

@@ -209,3 +209,13 @@ fn secret_of_a_route_cannot_be_unshared() {
             .contains("shop_site uses")
     );
 }
+
+#[test]
+fn pushed_image_is_shared_by_its_name_without_the_prefix() {
+    let mut world = World::new();
+    assert!(!world.reach().may_use_image(&stored_image("law")));
+
+    world.share(SharedKind::SharedImage, "law-web", "shop");
+
+    assert!(world.reach().may_use_image(&stored_image("law")));
+}

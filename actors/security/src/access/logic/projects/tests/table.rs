@@ -84,9 +84,12 @@ fn field_paths<'s>(schema: &'s Schema, rules: &Rules) -> Vec<FieldPath<'s>> {
             path.steps.push((name, field));
 
             let is_refused = rules.fields.get(&path.full_name()) == Some(&FieldRule::Refused);
-            let inner = message_in(field)
-                .filter(|inner| path.steps.iter().all(|(outer, _)| outer != inner));
-            if !is_refused && let Some(inner) = inner {
+            if !is_refused && let Some(inner) = message_in(field) {
+                let is_recursive = path.steps.iter().any(|(outer, _)| *outer == inner);
+                assert!(
+                    !is_recursive,
+                    "a request can nest {inner} until the check overflows its stack"
+                );
                 pending.push((path.clone(), inner));
             }
             if !is_map_entry(message) {
