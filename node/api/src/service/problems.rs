@@ -78,7 +78,7 @@ impl Problems for ProblemCalls {
         match self.finder.send(ListProblems).await {
             Ok(Some(mut list)) => {
                 if let Some(reach) = reach(&view, request.extensions().get()) {
-                    reach.narrow_problems(&mut list);
+                    checked(reach.narrow_problems(&mut list))?;
                 }
                 Ok(Response::new(list))
             }

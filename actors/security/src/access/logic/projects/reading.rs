@@ -2,13 +2,14 @@
 
 use std::{iter, mem, sync::Arc};
 
-use actors_state::store::View;
+use actors_state::{api::Error, store::View};
 use protocol::{
     facts::labels::NAMESPACE_LABEL,
     objects::{Kind, Node, Object},
     swarm::{
         ClusterSummary, HttpOverview, ImageList, ListLocalVolumesResponse, LocalVolume,
-        NodeAnswers, Problem, ProblemList, SharedKind, backup_set, problem_subject,
+        NodeAnswers, Problem, ProblemList, SharedKind, backup_set, problem::Severity,
+        problem_subject,
     },
     wire::{self, Annotations, object::Object as WatchedObject},
 };
@@ -152,7 +153,14 @@ impl Reach {
 
     /// Leaves the problems of the operator's projects. A problem of a node or of the cluster stays if one of these suffers from
     /// it, without its details, which can name other projects.
-    pub fn narrow_problems(&self, list: &mut ProblemList) {
+    ///
+    /// Fails if none remains of a list that was cut, because the operator's projects may have some all the same.
+    pub fn narrow_problems(&self, list: &mut ProblemList) -> Result<(), Error> {
+        let needs_attention = |problem: &Problem| problem.severity() != Severity::Advice;
+        // The list is sorted by severity, so only advice can follow advice.
+        let may_lack_problems =
+            list.omitted > 0 && list.problems.last().is_some_and(needs_attention);
+
         list.omitted = 0;
         list.problems.retain_mut(|problem| {
             problem.effects.retain(|effect| {
@@ -175,6 +183,12 @@ impl Reach {
             "ask an admin".clone_into(remedy);
             is_common && !problem.effects.is_empty()
         });
+
+        if may_lack_problems && !list.problems.iter().any(needs_attention) {
+            let text = "the cluster has too many problems to tell whether your projects have one: ask an admin";
+            return Err(Error::FailedPrecondition(text.to_owned()));
+        }
+        Ok(())
     }
 
     pub fn narrow_routes(&self, overview: &mut HttpOverview) {

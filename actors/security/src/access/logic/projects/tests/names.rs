@@ -2,7 +2,10 @@
 
 use protocol::{
     defaults::SHARED_NAME_LABEL,
-    swarm::{CheckPermissionsRequest, ImageRequest, IntendedCall, KeptLogSelector},
+    swarm::{
+        CheckPermissionsRequest, ImageRequest, IntendedCall, KeptLogSelector, Problem, ProblemList,
+        ProblemSubject,
+    },
 };
 
 use super::*;
@@ -176,4 +179,19 @@ fn first_tag_cannot_reserve_a_name_that_another_project_would_choose() {
     assert_eq!(refusal("shop/tools"), "");
     assert!(refusal("law-staging-web").contains("begin it with shop-"));
     assert!(refusal("shop-a-web").contains("take the image"));
+}
+
+#[test]
+fn problems_of_another_project_cannot_make_the_own_ones_look_healthy() {
+    let subject = Some(ProblemSubject { project: "law".into(), ..Default::default() });
+    let narrowed = |omitted| {
+        let mut list = ProblemList {
+            problems: vec![Problem { subject: subject.clone(), ..Default::default() }],
+            omitted,
+        };
+        World::new().reach().narrow_problems(&mut list).map(|()| list)
+    };
+
+    assert_eq!(narrowed(0), Ok(ProblemList::default()));
+    assert!(narrowed(1).is_err());
 }
