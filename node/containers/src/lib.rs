@@ -76,7 +76,10 @@ pub use self::{
     engine::{EngineAddress, InvalidEngineAddress},
     kind::{ENGINE, ExecutorKind},
     mounts::api_socket::{SocketMount, TaskSocket},
-    plan::{NAME_LABEL, NETWORK_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL, TASK_LABEL, tmpfs_flags},
+    plan::{
+        GATEWAY_PRIORITY, NAME_LABEL, NETWORK_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL, TASK_LABEL,
+        is_gateway, tmpfs_flags,
+    },
 };
 pub use container::create_folder;
 pub use description::node_devices::describe_devices;
@@ -220,8 +223,8 @@ impl DockerExecutor {
         Self { late_cleanup: Rc::default(), node: Rc::new(node) }
     }
 
-    /// Makes the reader of the engine's events, its probe, the late cleanup, the end of an inherited pause and the image collector
-    /// children of `tree`.
+    /// Makes the reader of the engine's events, its probe, the late cleanup, the end of an inherited pause, the keeper of the
+    /// gateway bridge and the image collector children of `tree`.
     pub fn supervise(&self, tree: &actors_runtime::supervision::Tree) {
         self.node.events.reader.attach(tree, "docker-events");
         self.late_cleanup.attach(tree, "docker-cleanup");
@@ -230,6 +233,11 @@ impl DockerExecutor {
         let node = self.node.clone();
         node_os::background::supervise(tree, "docker-thaw", move || {
             pause::end_inherited_pause(node.clone())
+        });
+
+        let node = self.node.clone();
+        node_os::background::supervise(tree, "gateway-keeper", move || {
+            networks::bridge::keep_gateway(node.clone())
         });
 
         let node = self.node.clone();

@@ -23,8 +23,9 @@ pub use self::{
     handle::{NodeNetwork, NotRouted, RouterLink},
     kernel::{probe::probe, wireguard::probe_encryption},
     logic::{
-        container::{ContainerSetup, TaskAddress, resolv_conf},
+        container::{BridgeAddress, ContainerSetup, EngineLinks, TaskAddress, resolv_conf},
         host::GATEWAY,
+        passages::engine_range,
     },
     machine::NameSources,
     ports::PORT_TAKEN,

@@ -24,7 +24,10 @@ use rand::RngExt;
 
 use crate::{
     kernel::{Describe, ignore_absent, namespace, router::RouterRecord},
-    logic::withdrawal::withdraw,
+    logic::{
+        passages::{GatewayBridge, Passages},
+        withdrawal::withdraw,
+    },
 };
 
 const FOLDERS: &str = "/run/swarmd-network";
@@ -74,6 +77,9 @@ pub(crate) struct MachineState {
     /// The dead, unhealthy and unreachable tasks, each with the ID of the node that has found it so.
     #[prost(btree_map = "string, string", tag = "16")]
     pub(crate) withdrawn_tasks: BTreeMap<String, String>,
+    /// `None` in a file that release 0.6 has written.
+    #[prost(message, optional, tag = "17")]
+    pub(crate) passages: Option<Passages>,
 }
 
 impl MachineState {
@@ -94,6 +100,11 @@ impl MachineState {
         networks
     }
 
+    /// Returns the gateway bridge to which the routers are connected.
+    pub(crate) fn bridge(&self) -> Option<GatewayBridge> {
+        self.passages.as_ref()?.bridge
+    }
+
     /// Clones everything but the networks, which are large and usually replaced.
     pub(crate) fn clone_without_networks(&self) -> Self {
         Self {
@@ -109,6 +120,7 @@ impl MachineState {
             shadowed_ports: self.shadowed_ports.clone(),
             ipv6_ports: self.ipv6_ports.clone(),
             withdrawn_tasks: self.withdrawn_tasks.clone(),
+            passages: self.passages.clone(),
         }
     }
 }

@@ -77,6 +77,8 @@ pub(crate) struct SharedNetwork {
     pub(crate) unreachable: watch::Sender<BTreeSet<String>>,
     /// Those tasks, and the withdrawn ones of the report.
     pub(crate) excluded: watch::Sender<Vec<String>>,
+    /// Says that the gateway bridge has changed, so that the routers follow without delay.
+    pub(crate) bridge_changes: watch::Sender<()>,
     /// The value of `excluded` at the last attempt to apply it.
     applied_exclusions: watch::Sender<Vec<String>>,
     /// The version of `wanted` at the last attempt to apply it.
@@ -128,6 +130,7 @@ impl SharedNetwork {
             has_leader: watch::Sender::default(),
             unreachable: watch::Sender::default(),
             excluded: watch::Sender::default(),
+            bridge_changes: watch::Sender::default(),
             applied_exclusions: watch::Sender::default(),
             version: AtomicU64::new(0),
             is_capable: Mutex::default(),
@@ -190,7 +193,7 @@ impl SharedNetwork {
 
     /// Whether nothing is left to do. This costs the same with any number of services.
     async fn is_settled(&self) -> bool {
-        let generation = {
+        let (generation, bridge) = {
             let applied = self.applied.borrow();
             let is_current = match &*self.wanted.borrow() {
                 WantedNetworks::Known(wanted) => {
@@ -201,10 +204,10 @@ impl SharedNetwork {
             if !is_current || !applied.problems.is_empty() || applied.state.routers.is_empty() {
                 return is_current && applied.problems.is_empty();
             }
-            applied.state.host_generation
+            (applied.state.host_generation, applied.state.bridge())
         };
         let node = self.node.clone();
-        blocking(move || node.is_intact(generation)).await
+        blocking(move || node.is_intact(generation, bridge)).await
     }
 
     /// Applies the last networks of the leader, and publishes the result.
@@ -337,12 +340,14 @@ impl NetworkProgrammer {
         let mut closed_ports = shared.config.closed_ports.clone();
         closed_ports.mark_unchanged();
         let mut excluded = shared.excluded.subscribe();
+        let mut bridge_changes = shared.bridge_changes.subscribe();
         let applied = async move { shared.apply(depth).await };
         let changed = async move {
             tokio::select! {
                 biased;
                 _ = wanted.changed() => {}
                 _ = excluded.changed() => {}
+                _ = bridge_changes.changed() => {}
                 Ok(()) = closed_ports.changed() => {}
                 () = sleep(WATCH_INTERVAL) => {}
             }

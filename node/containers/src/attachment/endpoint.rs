@@ -10,13 +10,16 @@ use bollard::{
     Docker,
     models::{EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest},
 };
-use network::GATEWAY;
 use serde_json::Value;
 
 use super::{Attachment, AttachmentState, REQUEST_OPTION};
 use crate::{
-    CALL_TIMEOUT, engine::EngineError, engine::answers::text, look_up,
-    observed_container::ObservedContainer, plan::TASK_LABEL,
+    CALL_TIMEOUT,
+    engine::EngineError,
+    engine::answers::text,
+    look_up,
+    observed_container::ObservedContainer,
+    plan::{TASK_LABEL, is_gateway},
 };
 
 /// The size from which a `hosts` is not read. Its container can write any amount to it.
@@ -148,7 +151,9 @@ impl Attachment {
 /// Disables the line in a container's `hosts` that resolves its host name to its address on the
 /// gateway bridge. Other containers cannot reach that address.
 fn hide_gateway_address(container: &Value) -> io::Result<()> {
-    let address = text(&container["NetworkSettings"]["Networks"][GATEWAY]["IPAddress"]);
+    let mut endpoints = container["NetworkSettings"]["Networks"].as_object().into_iter().flatten();
+    let on_bridge = endpoints.find(|(name, _)| is_gateway(name));
+    let address = on_bridge.map_or("", |(_, endpoint)| text(&endpoint["IPAddress"]));
     let path = text(&container["HostsPath"]);
     // The engine's own file is like `/var/lib/docker/containers/ID/hosts`. A file that the user has
     // mounted stays as it is.

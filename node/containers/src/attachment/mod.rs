@@ -31,7 +31,7 @@ use super::{
     engine::events::EventSubscription,
     engine::{Engine, EngineError},
     networks::overlay::TaskOverlays,
-    plan::{container_networks, network_names},
+    plan::{FIRST_GATEWAY, GatewayUse, container_networks, network_names},
     read,
 };
 
@@ -70,8 +70,8 @@ pub struct AttachedNetwork {
     pub address: Option<Ipv4Addr>,
     /// The router of that network, which knows its names.
     pub name_server: Option<Ipv4Addr>,
-    /// Whether the container needs the gateway bridge as its way out.
-    pub needs_gateway: bool,
+    /// The name of the gateway bridge on the engine, if the container needs it as its way out.
+    pub gateway: Option<String>,
 }
 
 /// The last list of each network with attachments, and when it was requested. These share it.
@@ -109,6 +109,8 @@ struct Attachment {
     network: AttachedNetwork,
     /// Whether this daemon has prepared it, so that a container is about to be created.
     is_new: Cell<bool>,
+    /// What that preparation has found for [`AttachedNetwork::gateway`].
+    gateway: RefCell<Option<String>>,
     /// Whether the address has been taken from the container. That must happen only once, because a
     /// later attachment may give the container the same address.
     is_released: Cell<bool>,
@@ -129,18 +131,21 @@ impl AttachmentController {
         // The ingress network carries the published ports of services, and an attachment has none.
         let has_ingress = false;
         let mut names = network_names(&task, has_ingress);
-        node.networks.hold(&task.id, names.clone());
-
-        // Beside the gateway bridge, an attachment has exactly one network.
-        let needs_gateway = names.remove(GATEWAY);
         let setup = ContainerSetup::of(&task);
+        let mut held = names.clone();
+        if setup.has_routers() && GatewayUse::of(&task).is_needed(false) {
+            held.extend([GATEWAY, FIRST_GATEWAY].map(str::to_owned));
+        }
+        node.networks.hold(&task.id, held);
+
+        // An attachment has exactly one network.
         let overlay = setup.overlays.first();
         let network = AttachedNetwork {
             id: overlay.map(|overlay| overlay.network_id.clone()).unwrap_or_default(),
             name: names.pop_first().unwrap_or_default(),
             address: overlay.map(|overlay| overlay.address),
             name_server: overlay.map(|overlay| overlay.gateway),
-            needs_gateway,
+            gateway: None,
         };
 
         Self(Rc::new(Attachment {
@@ -148,6 +153,7 @@ impl AttachmentController {
             task,
             network,
             is_new: Cell::new(false),
+            gateway: RefCell::default(),
             is_released: Cell::new(false),
             completed: RefCell::default(),
         }))
@@ -170,7 +176,10 @@ impl Attachment {
         let wanted = wanted.map_err(|error| ExecutorError::Failed(error.to_string()))?;
         records.insert(&self.task.id)?;
         self.overlays().set_name_sources(None).await;
-        networks.ensure(engine, &config.node_id, "", &wanted.created).await.map(drop)
+
+        let ensured = networks.ensure(engine, &config.node_id, "", &wanted.created).await?;
+        self.gateway.replace(ensured.needed_gateway(wanted.gateway_use).map(str::to_owned));
+        Ok(())
     }
 
     async fn prepare(&self) -> Result<(), ExecutorError> {
@@ -186,7 +195,8 @@ impl Attachment {
     /// the address is unused. The function then never returns: the task ends when the Docker API removes it.
     async fn wait(&self) -> Result<(), ExecutorError> {
         if self.is_new.take() {
-            self.publish(AttachmentState::Ready(self.network.clone()));
+            let network = AttachedNetwork { gateway: self.gateway.take(), ..self.network.clone() };
+            self.publish(AttachmentState::Ready(network));
         }
         let mut states = self.node.config.api.attachments.subscribe();
         let is_taken = |states: &BTreeMap<String, AttachmentState>| {

@@ -1,17 +1,13 @@
-//! The requests that create a container and connect it to its networks.
+//! The requests that create and start a container.
 
 use actors_agent::agent::traits::ExecutorError;
-use bollard::{
-    Docker,
-    models::{EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest},
-    query_parameters::CreateContainerOptionsBuilder,
-};
+use bollard::{Docker, query_parameters::CreateContainerOptionsBuilder};
 use tokio::time::Instant;
 
 use super::{TaskContainer, start_failure};
 use crate::{
-    engine::EngineError, engine::answers::accepted, engine::unfinished_request::CHANGE_TIMEOUT,
-    networks::NetworkGuard, observed_container::ObservedContainer, plan::ContainerPlan,
+    engine::EngineError, engine::answers::accepted, networks::NetworkGuard,
+    observed_container::ObservedContainer, plan::ContainerPlan,
 };
 
 impl TaskContainer {
@@ -23,76 +19,6 @@ impl TaskContainer {
     /// Whether this daemon or an earlier one may have asked the engine to create the container.
     pub(crate) fn may_exist(&self) -> bool {
         self.node.records.contains(&self.creator())
-    }
-
-    /// Connects a container that has yet to start to the networks that its creation has left out. Repetitions change nothing.
-    pub(super) async fn join_networks(
-        &self,
-        id: &str,
-        plan: &ContainerPlan,
-    ) -> Result<(), ExecutorError> {
-        for (network, endpoint) in &plan.further_endpoints {
-            self.connect_to(network, id, endpoint).await?;
-        }
-        Ok(())
-    }
-
-    /// Connects a container again, because it refers to networks by IDs, which change when they are created again. A
-    /// new task also has new addresses.
-    pub(super) async fn rejoin_networks(
-        &self,
-        id: &str,
-        plan: &ContainerPlan,
-    ) -> Result<(), ExecutorError> {
-        let is_created = |name: &str| plan.networks.iter().any(|network| network.name == name);
-
-        self.connect_again(id, plan, is_created).await
-    }
-
-    /// Connects a container again to the networks of the engine's users, who may have created them again at any time.
-    pub(super) async fn rejoin_external_networks(
-        &self,
-        id: &str,
-        plan: &ContainerPlan,
-    ) -> Result<(), ExecutorError> {
-        self.connect_again(id, plan, |name| plan.external_networks.contains(name)).await
-    }
-
-    async fn connect_again(
-        &self,
-        id: &str,
-        plan: &ContainerPlan,
-        is_selected: impl Fn(&str) -> bool,
-    ) -> Result<(), ExecutorError> {
-        let configs = plan.body.networking_config.iter();
-        let initial = configs.flat_map(|config| config.endpoints_config.iter().flatten());
-
-        for (network, endpoint) in
-            initial.chain(&plan.further_endpoints).filter(|(name, _)| is_selected(name))
-        {
-            // This fails if an interrupted call has disconnected the container already.
-            let request = NetworkDisconnectRequest { container: id.to_owned(), force: Some(true) };
-            let disconnect =
-                |docker: Docker| async move { docker.disconnect_network(network, request).await };
-            self.node.engine.call(CHANGE_TIMEOUT, disconnect).await.ok();
-
-            self.connect_to(network, id, endpoint).await?;
-        }
-        Ok(())
-    }
-
-    async fn connect_to(
-        &self,
-        network: &str,
-        id: &str,
-        endpoint: &EndpointSettings,
-    ) -> Result<(), EngineError> {
-        let endpoint_config = Some(endpoint.clone());
-        let request = NetworkConnectRequest { container: id.to_owned(), endpoint_config };
-        let connect =
-            |docker: Docker| async move { docker.connect_network(network, request).await };
-
-        self.node.engine.call(CHANGE_TIMEOUT, connect).await
     }
 
     /// Asks the engine to create the container, and remembers its ID. `networks` are kept until the engine has answered.

@@ -84,7 +84,7 @@ impl TaskContainer {
             match container.phase {
                 ContainerPhase::Running | ContainerPhase::Starting => {
                     self.unhealthy.clear();
-                    self.search_hidden_listeners();
+                    self.search_hidden_listeners(&container);
                     Box::pin(self.record_health(&container)).await;
                     Box::pin(self.check_manual_changes(&container, until_running)).await?;
                     if until_running && container.phase == ContainerPhase::Running {
@@ -160,7 +160,7 @@ impl TaskContainer {
             }
             CheckVerdict::KeepRunning => {
                 self.unhealthy.record_failure(error);
-                self.search_hidden_listeners();
+                self.search_hidden_listeners(container);
                 self.check_manual_changes(container, is_starting).await
             }
         }

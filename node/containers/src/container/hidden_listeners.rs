@@ -1,5 +1,5 @@
-//! Lets published ports and routes reach a server that listens only on its project address, as with `$HOSTNAME`.
-//! Under Compose, that is the only address of the container.
+//! Lets published ports and routes reach a server that listens only on one of its addresses, as with `$HOSTNAME`, if
+//! its clients arrive at another one.
 
 use std::{
     cell::{Cell, RefCell},
@@ -20,6 +20,7 @@ use protocol::wire::port_config::{Protocol, PublishMode};
 use tokio::time::sleep;
 
 use super::TaskContainer;
+use crate::observed_container::ObservedContainer;
 
 /// The pauses between two looks at a container that has yet to open a port.
 const SEARCH_BACKOFF: ExponentialBackoff =
@@ -67,7 +68,7 @@ impl ListenerSearch {
 
 impl TaskContainer {
     /// Begins the search for the present run, unless it has begun.
-    pub(super) fn search_hidden_listeners(&self) {
+    pub(super) fn search_hidden_listeners(&self, container: &ObservedContainer) {
         let Some(network) = self.node.network.as_ref().filter(|_| self.task.is_of_project()) else {
             return;
         };
@@ -84,7 +85,7 @@ impl TaskContainer {
         let mut ports = BTreeSet::from_iter(published.map(|port| port.target_port));
         ports.extend(self.route_targets());
 
-        let search = translate(network.clone(), pid, ContainerSetup::of(&self.task), ports);
+        let search = translate(network.clone(), pid, self.overlays().setup(Some(container)), ports);
         self.listener_search.begin(pid, search);
     }
 }

@@ -1,6 +1,7 @@
 //! The steps of one task's container. The engine keeps all state: each step first looks at what
 //! exists, so it can be repeated after any interruption.
 
+mod connections;
 mod container_name;
 mod creation;
 mod early_checks;

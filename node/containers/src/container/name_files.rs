@@ -1,6 +1,6 @@
 //! Writes the `resolv.conf` and the `hosts` of a container in an overlay network. With the engine's
-//! own files, the container would resolve the names of all containers on the gateway bridge, and
-//! its host name would resolve to its addresses on that bridge and in the ingress network.
+//! own files, the engine would answer for some names of the cluster. On the gateway bridge, a container would also
+//! resolve the names of all others there, and its own host name to its address there.
 //!
 //! A "name file" is either of these two files.
 

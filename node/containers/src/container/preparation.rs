@@ -17,7 +17,7 @@ use crate::{
     engine::unfinished_request::CHANGE_TIMEOUT,
     images::is_present,
     mounts::packed_files,
-    networks::NetworkGuard,
+    networks::{EnsuredNetworks, NetworkGuard},
     plan::{ContainerPlan, Routers, payload_mounts},
 };
 
@@ -75,27 +75,32 @@ impl TaskContainer {
         Ok(())
     }
 
-    /// Creates the networks of a plan, and keeps them while the guard lives. If `may_lose_ingress`, a container whose
+    /// Creates the networks of a plan, keeps them while the guard lives, and decides on the gateway bridge.
+    /// If `may_lose_ingress`, a container whose
     /// ingress network cannot be created gets a plan without it.
     pub(super) async fn ensure_networks(
         &self,
         plan: &mut ContainerPlan,
         may_lose_ingress: bool,
-    ) -> Result<Option<NetworkGuard>, ExecutorError> {
+    ) -> Result<EnsuredNetworks, ExecutorError> {
         let NodeEngine { config, engine, networks, .. } = &*self.node;
 
         let project = &self.task.facts().project;
 
-        match networks.ensure(engine, &config.node_id, project, &plan.networks).await {
+        let ensured = match networks.ensure(engine, &config.node_id, project, &plan.networks).await
+        {
             // The engine may have another network with the name or the subnet of the ingress network.
             Err(ExecutorError::Failed(error))
                 if may_lose_ingress && self.overlays().gives_up_ingress(&error) =>
             {
                 *plan = self.plan(&Routers::new()).await?;
-                networks.ensure(engine, &config.node_id, project, &plan.networks).await
+                networks.ensure(engine, &config.node_id, project, &plan.networks).await?
             }
-            ensured => ensured,
-        }
+            ensured => ensured?,
+        };
+
+        plan.set_gateway(ensured.needed_gateway(plan.gateway_use));
+        Ok(ensured)
     }
 
     /// Creates the container, and decides what a failure means.

@@ -5,7 +5,7 @@ use actors_agent::agent::traits::ExecutorError;
 use self::Occasion::{Crash, Creation, FirstStart, Interruption, Standby, Takeover};
 use super::{TaskContainer, stray_writers};
 use crate::{
-    networks::{NetworkGuard, await_external},
+    networks::{EnsuredNetworks, await_external},
     observed_container::ObservedContainer,
     plan::{ContainerPlan, Routers},
 };
@@ -62,8 +62,6 @@ enum Step {
     WriteHosts,
     PlanEarlyChecks,
     JoinNetworks,
-    RejoinNetworks,
-    RejoinExternalNetworks,
     ExpectJournals,
     Start,
     ForgetJournals,
@@ -110,9 +108,7 @@ const STEPS: &[(Step, &[Occasion])] = &[
     (Step::ClaimName, &[FirstStart, Takeover]),
     (Step::WriteHosts, &[FirstStart, Takeover, Interruption, Standby]),
     (Step::PlanEarlyChecks, EVERY_START),
-    (Step::JoinNetworks, &[FirstStart]),
-    (Step::RejoinNetworks, &[Takeover, Interruption, Standby]),
-    (Step::RejoinExternalNetworks, &[FirstStart, Takeover, Crash, Interruption, Standby]),
+    (Step::JoinNetworks, &[FirstStart, Takeover, Crash, Interruption, Standby]),
     (Step::ExpectJournals, EVERY_START),
     (Step::Start, EVERY_START),
     // If the start fails, the next container needs the saved journals.
@@ -126,7 +122,7 @@ struct StepState<'s> {
     /// `None` before the creation.
     container: Option<&'s ObservedContainer>,
     /// Keeps the networks from being removed until the container uses them.
-    networks: Option<NetworkGuard>,
+    networks: EnsuredNetworks,
     /// Whether a new container does without its ingress network if that cannot be created.
     may_lose_ingress: bool,
     /// The paths at which the image is known to declare volumes.
@@ -156,7 +152,7 @@ impl TaskContainer {
             occasion: Creation,
             plan,
             container: None,
-            networks: None,
+            networks: EnsuredNetworks::default(),
             may_lose_ingress,
             volume_paths,
         };
@@ -175,7 +171,7 @@ impl TaskContainer {
             occasion,
             plan: self.plan(&routers).await?,
             container: Some(container),
-            networks: None,
+            networks: EnsuredNetworks::default(),
             may_lose_ingress: false,
             volume_paths: &[],
         };
@@ -229,7 +225,7 @@ impl TaskContainer {
             Step::ProvideVolumeParts => self.provide_parts(&mut state.plan).await?,
             Step::MountImages => self.mount_images(&mut state.plan).await?,
             Step::ShareNetwork => self.share_network(&mut state.plan).await?,
-            Step::Create => self.create_container(&state.plan, state.networks.take()).await?,
+            Step::Create => self.create_container(&state.plan, state.networks.guard.take()).await?,
             Step::HandOverNewFolders => self.hand_over_new_folders(state.container()).await?,
             Step::DeliverJournals => self.deliver_journals(state.container_id()).await?,
             Step::RenewJournals => self.renew_journals(state.container_id()).await?,
@@ -241,14 +237,13 @@ impl TaskContainer {
             Step::ClaimName => drop(self.claim_name(state.container()).await),
             Step::WriteHosts => self.write_hosts(state.container_id(), &state.plan.body).await?,
             Step::PlanEarlyChecks => self.plan_early_checks(state.container()).await,
-            Step::JoinNetworks => self.join_networks(state.container_id(), &state.plan).await?,
-            Step::RejoinNetworks => self.rejoin_networks(state.container_id(), &state.plan).await?,
-            Step::RejoinExternalNetworks => {
-                self.rejoin_external_networks(state.container_id(), &state.plan).await?;
+            Step::JoinNetworks => {
+                self.join_networks(state.container(), &state.plan, &state.networks).await?;
             }
             Step::Start => {
                 self.overlays().set_name_sources(None).await;
-                self.send_start(state.container_id().to_owned(), state.networks.take()).await?;
+                self.send_start(state.container_id().to_owned(), state.networks.guard.take())
+                    .await?;
             }
         }
         Ok(())

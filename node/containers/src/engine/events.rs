@@ -58,6 +58,7 @@ pub(crate) struct ContainerEvents {
     /// has only what an inspection does not show.
     subscribed: RefCell<BTreeMap<String, watch::Sender<EventHistory>>>,
     is_open: Cell<bool>,
+    network_removals: watch::Sender<()>,
     /// The task that reads the stream, while there are subscriptions.
     pub(crate) reader: OnDemandTask,
 }
@@ -77,6 +78,7 @@ impl ContainerEvents {
             engine,
             subscribed: RefCell::default(),
             is_open: Cell::default(),
+            network_removals: watch::Sender::default(),
             reader: OnDemandTask::default(),
         }
     }
@@ -113,6 +115,11 @@ impl ContainerEvents {
         Some(subscription)
     }
 
+    /// Returns a channel that changes when the engine may have removed a network while a container has a subscription.
+    pub(crate) fn network_removals(&self) -> watch::Receiver<()> {
+        self.network_removals.subscribe()
+    }
+
     /// Reads events until the task is aborted.
     async fn read(self: Rc<Self>) {
         let mut failures = 0_u32;
@@ -123,6 +130,7 @@ impl ContainerEvents {
                 // What happens before the stream begins is in its first events.
                 self.is_open.set(true);
                 self.wake_all();
+                self.network_removals.send_replace(());
                 let end = self.forward().await;
                 for sender in self.subscribed.borrow().values() {
                     record_quietly(sender, EventHistory::record_gap);
@@ -173,7 +181,7 @@ impl ContainerEvents {
                     }
                 }
             }
-            None if event["Type"] == "network" => {}
+            None if event["Type"] == "network" => self.network_removals.send_replace(()),
             // An event that cannot be read may be about any container.
             None => self.wake_all(),
         }

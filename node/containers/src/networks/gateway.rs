@@ -1,16 +1,66 @@
-//! The subnet of the gateway bridge, through which containers reach the outside. Operators name the subnet in
-//! firewalls and access lists, so it must not depend on which other bridges happen to exist. A new bridge gets the
-//! last subnet of the engine's first address pool, or of the next pool if that subnet is taken. Without pools, it
-//! gets one of our defaults.
+//! Decides on the engine's network for the gateway bridge: its subnet, its name, and when it is outdated.
 //!
-//! This file also decides when the gateway bridge is outdated, and reads the machine's address on any bridge.
+//! Operators name the subnet in firewalls and access lists, so it must not depend on which other bridges happen to exist.
+//! A new bridge gets the last subnet of the engine's first address pool, or of the next pool if that subnet is taken.
+//! Without pools, it gets one of our defaults.
 
-use bollard::models::Network;
+use bollard::{
+    ClientVersion,
+    models::{Network, NetworkCreateRequest},
+};
 use ipnet::Ipv4Net;
 use network::{GATEWAY, GATEWAY_SUBNETS, free_subnet};
 use serde_json::Value;
 
-use crate::{engine::answers::items, networks::network_step::id_in_cluster, plan::PREFIX_OPTION};
+use crate::{
+    engine::answers::items,
+    networks::network_step::id_in_cluster,
+    plan::{FIRST_GATEWAY, INTERFACE_SETTINGS_SINCE, NETWORK_LABEL, PREFIX_OPTION, ROUTER_LABEL},
+};
+
+/// Returns the engine's network for the gateway bridge.
+pub(crate) fn find(present: &[Network]) -> Option<&Network> {
+    present.iter().find(|network| id_in_cluster(network) == Some(GATEWAY))
+}
+
+/// Whether the engine knows a network as that of a router with a way out.
+pub(crate) fn is_routed_out(network: &Network) -> bool {
+    let labels = network.labels.as_ref();
+    labels.is_some_and(|labels| labels.contains_key(ROUTER_LABEL)) && network.internal != Some(true)
+}
+
+/// Whether an engine prefers the gateway bridge with this name to every router. It forwards ports in host mode only then.
+fn outranks_routers(name: &str, version: ClientVersion) -> bool {
+    version >= INTERFACE_SETTINGS_SINCE || name == FIRST_GATEWAY
+}
+
+/// Adapts requests to an engine and its networks. The gateway bridge gets its name there. While that name would cost
+/// containers their ports in host mode, the engine must not know any new router as a way out.
+pub(crate) fn fit_requests(
+    wanted: &[NetworkCreateRequest],
+    present: &[Network],
+    version: ClientVersion,
+) -> Vec<NetworkCreateRequest> {
+    let new_name = if outranks_routers(GATEWAY, version) { GATEWAY } else { FIRST_GATEWAY };
+    let name = find(present).and_then(|gateway| gateway.name.as_deref()).unwrap_or(new_name);
+
+    let mut requests = wanted.to_vec();
+    for request in &mut requests {
+        let is_router =
+            request.labels.as_ref().is_some_and(|labels| labels.contains_key(ROUTER_LABEL));
+        if is_router && !outranks_routers(name, version) {
+            request.internal = Some(true);
+        } else if is_request_for_gateway(request) {
+            name.clone_into(&mut request.name);
+        }
+    }
+    requests
+}
+
+pub(crate) fn is_request_for_gateway(request: &NetworkCreateRequest) -> bool {
+    let id = request.labels.as_ref().and_then(|labels| labels.get(NETWORK_LABEL));
+    id.is_some_and(|id| id == GATEWAY)
+}
 
 /// Returns the IPv4 subnets of a network of the engine.
 pub(crate) fn subnets(network: &Network) -> impl Iterator<Item = Ipv4Net> {
@@ -32,20 +82,21 @@ pub(crate) fn machine_address_on(bridge: &Value) -> Option<String> {
     Some(subnet.hosts().next()?.to_string())
 }
 
-/// Whether a network is a gateway bridge that should be replaced: one of an earlier release, or one
-/// without the subnet that the operator has set.
-pub(crate) fn is_outdated(network: &Network, configured: Option<Ipv4Net>) -> bool {
-    if id_in_cluster(network) != Some(GATEWAY) {
-        return false;
-    }
-
+/// Whether the network of the gateway bridge should be replaced: it is of an earlier release, or lacks the subnet that the
+/// operator has set.
+pub(crate) fn is_outdated(
+    network: &Network,
+    configured: Option<Ipv4Net>,
+    version: ClientVersion,
+) -> bool {
     // Earlier releases created the bridge without this option, which keeps a container's interface to the bridge
     // from taking the name `eth0`.
     let is_of_earlier_release =
         network.options.as_ref().is_none_or(|options| !options.contains_key(PREFIX_OPTION));
     let has_other_subnet =
         configured.is_some_and(|wanted| subnets(network).all(|subnet| subnet != wanted));
-    is_of_earlier_release || has_other_subnet
+    let has_fitting_name = outranks_routers(network.name.as_deref().unwrap_or_default(), version);
+    is_of_earlier_release || has_other_subnet || !has_fitting_name
 }
 
 /// Selects a free subnet for the gateway bridge: from the address pools of the engine if the
@@ -76,6 +127,49 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+
+    const OLD_ENGINE: ClientVersion = ClientVersion { major_version: 1, minor_version: 41 };
+
+    fn gateway(name: &str) -> Value {
+        json!({ "Name": name, "Labels": { NETWORK_LABEL: GATEWAY }, "Options": { PREFIX_OPTION: "gw" } })
+    }
+
+    /// Returns the name of the gateway's network, and whether a new router is a way out.
+    fn fitted(present: Option<&str>, version: ClientVersion) -> (String, bool) {
+        let router = json!({ "Name": "shop", "Internal": false, "Labels": { ROUTER_LABEL: "r" } });
+        let wanted: Vec<_> = from_value(json!([router, gateway(GATEWAY)])).unwrap();
+        let present = Vec::from_iter(present.map(|name| from_value(gateway(name)).unwrap()));
+
+        let [router, gateway] = &fit_requests(&wanted, &present, version)[..] else { panic!() };
+        (gateway.name.clone(), router.internal == Some(false))
+    }
+
+    #[test]
+    fn router_is_a_way_out_only_if_the_engine_prefers_the_gateway() {
+        for (present, version, name, is_way_out) in [
+            (None, OLD_ENGINE, FIRST_GATEWAY, true),
+            (None, INTERFACE_SETTINGS_SINCE, GATEWAY, true),
+            (Some(GATEWAY), OLD_ENGINE, GATEWAY, false),
+            (Some(GATEWAY), INTERFACE_SETTINGS_SINCE, GATEWAY, true),
+            (Some(FIRST_GATEWAY), INTERFACE_SETTINGS_SINCE, FIRST_GATEWAY, true),
+        ] {
+            assert_eq!(
+                fitted(present, version),
+                (name.to_owned(), is_way_out),
+                "{present:?} on {version}"
+            );
+        }
+    }
+
+    #[test]
+    fn gateway_is_outdated_if_its_name_does_not_suit_the_engine() {
+        let is_outdated_on =
+            |name, version| is_outdated(&from_value(gateway(name)).unwrap(), None, version);
+
+        assert!(is_outdated_on(GATEWAY, OLD_ENGINE));
+        assert!(!is_outdated_on(FIRST_GATEWAY, OLD_ENGINE));
+        assert!(!is_outdated_on(GATEWAY, INTERFACE_SETTINGS_SINCE));
+    }
 
     #[test]
     fn next_pool_is_used_if_the_last_subnet_is_taken() {

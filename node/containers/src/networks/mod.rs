@@ -1,12 +1,13 @@
-//! Creates the networks of containers, replaces an outdated gateway bridge, and removes the networks that no
-//! container needs.
+//! Creates the networks of containers, replaces outdated ones, and removes those that no container needs.
 //!
-//! The gateway bridge is the network through which containers in overlay networks reach the outside. An attachment
+//! The gateway bridge is the network through which routers and containers reach the outside. An attachment
 //! is a task that reserves an address for a container that a user runs directly.
 
+pub(crate) mod bridge;
 pub(crate) mod gateway;
 pub(crate) mod network_step;
 mod of_compose;
+mod outdated;
 pub(crate) mod overlay;
 
 use std::{
@@ -23,7 +24,7 @@ use bollard::{
     query_parameters::ListContainersOptions,
 };
 use ipnet::Ipv4Net;
-use network::{GATEWAY, NodeNetwork};
+use network::NodeNetwork;
 use protocol::remedy;
 use serde_json::Value;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
@@ -33,7 +34,7 @@ use crate::{
     engine::answers::{self, accepted, items, pairs},
     engine::{Engine, EngineError},
     networks::network_step::{NetworkStep, id_in_cluster, is_created_by, network_step},
-    plan::{NODE_LABEL, ROUTER_LABEL},
+    plan::{GatewayUse, NODE_LABEL, ROUTER_LABEL, is_gateway},
     read,
 };
 
@@ -48,6 +49,39 @@ const STEPS_MAX: usize = 5;
 
 /// Keeps the networks of a container while the container is created or started.
 pub(crate) type NetworkGuard = (OwnedRwLockReadGuard<()>, Option<File>);
+
+/// The networks of a container, as the engine has them.
+#[derive(Default)]
+pub(crate) struct EnsuredNetworks {
+    /// `None` if there are no networks.
+    pub(crate) guard: Option<NetworkGuard>,
+    networks: Vec<Network>,
+}
+
+impl EnsuredNetworks {
+    fn new(
+        guard: NetworkGuard,
+        wanted: &[NetworkCreateRequest],
+        mut networks: Vec<Network>,
+    ) -> Self {
+        networks
+            .retain(|network| wanted.iter().any(|one| network.name.as_ref() == Some(&one.name)));
+        Self { guard: Some(guard), networks }
+    }
+
+    /// Returns the engine's ID of one of the networks.
+    pub(crate) fn id_of(&self, name: &str) -> Option<&str> {
+        self.networks.iter().find(|network| network.name.as_deref() == Some(name))?.id.as_deref()
+    }
+
+    /// Returns the name of the gateway bridge if the container has to join it.
+    pub(crate) fn needed_gateway(&self, gateway_use: GatewayUse) -> Option<&str> {
+        let is_routed_out = self.networks.iter().any(gateway::is_routed_out);
+        let gateway =
+            gateway::find(&self.networks).filter(|_| gateway_use.is_needed(is_routed_out));
+        gateway?.name.as_deref()
+    }
+}
 
 /// The networks of this node.
 #[derive(Debug)]
@@ -101,85 +135,75 @@ impl EngineNetworks {
         node_id: &str,
         project: &str,
         wanted: &[NetworkCreateRequest],
-    ) -> Result<Option<NetworkGuard>, ExecutorError> {
+    ) -> Result<EnsuredNetworks, ExecutorError> {
         if wanted.is_empty() {
-            return Ok(None);
+            return Ok(EnsuredNetworks::default());
         }
 
         // Usually all networks exist, and a shared lock is enough.
-        let shared = (self.lock.clone().read_owned().await, self.lock_machine(false).await);
-        let present = list(engine).await?;
-        let outdated = self.replaceable_gateway(engine, wanted, &present).await;
-        let can_join = |network| network_step(network, &present, node_id) == NetworkStep::Join;
-        if outdated.is_none() && wanted.iter().all(can_join) {
-            return Ok(Some(shared));
+        let ensured = match self.find_all(engine, node_id, wanted).await? {
+            Some(found) => found,
+            None => self.create_all(engine, node_id, project, wanted).await?,
+        };
+        if gateway::find(&ensured.networks).is_some() {
+            self.await_ways_out().await?;
         }
+        Ok(ensured)
+    }
 
-        drop(shared);
+    /// Returns the wanted networks, unless one of them has to be created or replaced.
+    async fn find_all(
+        &self,
+        engine: &Engine,
+        node_id: &str,
+        wanted: &[NetworkCreateRequest],
+    ) -> Result<Option<EnsuredNetworks>, ExecutorError> {
+        let shared = (self.lock.clone().read_owned().await, self.lock_machine(false).await);
+        let version = engine.version().await?;
+        let present = list(engine).await?;
+        let wanted = gateway::fit_requests(wanted, &present, version);
+
+        let can_join = |network| network_step(network, &present, node_id) == NetworkStep::Join;
+        let is_complete = wanted.iter().all(can_join)
+            && self.replaceable_gateway(engine, &wanted, &present, version).await.is_none()
+            && outdated::replaceable_routers(engine, &wanted, &present).await.is_empty();
+        Ok(is_complete.then(|| EnsuredNetworks::new(shared, &wanted, present)))
+    }
+
+    /// Replaces the outdated networks among the wanted ones, and creates the missing ones.
+    async fn create_all(
+        &self,
+        engine: &Engine,
+        node_id: &str,
+        project: &str,
+        wanted: &[NetworkCreateRequest],
+    ) -> Result<EnsuredNetworks, ExecutorError> {
         let exclusive = self.lock.clone().write_owned().await;
         let machine = self.lock_machine(true).await;
-        for network in wanted {
-            let mut network = network.clone();
-            if network.name == GATEWAY {
-                network.ipam = self.make_room_for_gateway(engine, outdated).await?;
+        let version = engine.version().await?;
+        let mut present = list(engine).await?;
+
+        // The gateway bridge comes first, because the requests for the routers depend on its name.
+        let previous_subnet = gateway::find(&present).and_then(|old| gateway::subnets(old).next());
+        if let Some(old) = self.replaceable_gateway(engine, wanted, &present, version).await {
+            remove(engine, old.id.as_deref().unwrap_or_default()).await?;
+            present = list(engine).await?;
+        }
+        let mut wanted = gateway::fit_requests(wanted, &present, version);
+        for id in outdated::replaceable_routers(engine, &wanted, &present).await {
+            remove(engine, &id).await?;
+        }
+
+        for request in &mut wanted {
+            if gateway::is_request_for_gateway(request) && gateway::find(&present).is_none() {
+                request.ipam = self.prepare_bridge(engine, previous_subnet).await?;
             }
-            create_if_missing(engine, node_id, project, &network).await?;
+            present = create_if_missing(engine, node_id, project, request).await?;
         }
 
         // Both locks become shared. For the file, taking a shared lock replaces the exclusive lock.
         let machine = machine.filter(|file| file.try_lock_shared().is_ok());
-        Ok(Some((exclusive.downgrade(), machine)))
-    }
-
-    /// Returns the gateway bridge if it is wanted, outdated, and can be replaced because no
-    /// container runs in it. Warns once of an outdated bridge that is in use.
-    async fn replaceable_gateway<'n>(
-        &self,
-        engine: &Engine,
-        wanted: &[NetworkCreateRequest],
-        present: &'n [Network],
-    ) -> Option<&'n Network> {
-        if !wanted.iter().any(|network| network.name == GATEWAY) {
-            return None;
-        }
-        let outdated =
-            present.iter().find(|network| gateway::is_outdated(network, self.gateway_subnet))?;
-
-        let target = format!("/networks/{}", outdated.id.as_ref()?);
-        let inspected = read(engine, |docker| answers::get(docker, &target)).await.ok()?;
-        if inspected["Containers"].as_object().is_none_or(|running| running.is_empty()) {
-            return Some(outdated);
-        }
-
-        if !self.has_warned.get() {
-            self.has_warned.set(true);
-            tracing::warn!("swarm_gateway keeps its earlier settings until the node is drained");
-        }
-        None
-    }
-
-    /// Removes an outdated gateway bridge, and returns the addresses for a new one; `None` lets the
-    /// engine choose them.
-    async fn make_room_for_gateway(
-        &self,
-        engine: &Engine,
-        outdated: Option<&Network>,
-    ) -> Result<Option<Ipam>, EngineError> {
-        if let Some(id) = outdated.and_then(|network| network.id.clone()) {
-            remove_one(engine, &[id]).await?;
-        }
-
-        // Firewalls may name the previous subnet, so only the operator's setting changes it.
-        let previous = outdated.and_then(|network| gateway::subnets(network).next());
-        let mut subnet = self.gateway_subnet.or(previous);
-        if subnet.is_none() {
-            let info = read(engine, |docker| answers::get(docker, "/info")).await?;
-            subnet = gateway::select_subnet(&info, &list(engine).await?);
-        }
-
-        let Some(subnet) = subnet else { return Ok(None) };
-        let config = IpamConfig { subnet: Some(subnet.to_string()), ..IpamConfig::default() };
-        Ok(Some(Ipam { config: Some(vec![config]), ..Ipam::default() }))
+        Ok(EnsuredNetworks::new((exclusive.downgrade(), machine), &wanted, present))
     }
 
     /// Returns the engine's IDs of the networks that no container uses and no attachment holds. A network
@@ -195,11 +219,20 @@ impl EngineNetworks {
                 || id_in_cluster(network).is_some_and(|id| attached_ids.contains(&id))
         };
 
+        let mut present = list(engine).await?;
+        // The gateway bridge comes last, because it stays for the routers that stay.
+        present.sort_by_key(|network| network.name.as_deref().is_some_and(is_gateway));
+
         let mut unused = Vec::new();
-        for network in list(engine).await?.into_iter().filter(is_ours) {
+        let mut has_way_out = false;
+        for network in present {
             let name = network.name.as_deref().unwrap_or_default();
             let is_held = self.held.borrow().values().any(|names| names.contains(name));
-            if !is_held && !has_users(engine, &network).await? {
+            let is_kept = !is_ours(&network) || is_held || (has_way_out && is_gateway(name));
+
+            if is_kept || has_users(engine, &network).await? {
+                has_way_out |= gateway::is_routed_out(&network);
+            } else {
                 unused.extend(network.id);
             }
         }
@@ -224,18 +257,22 @@ impl EngineNetworks {
             // If the engine refuses, the next removal of a container tries again.
             remove(engine, &id).await?;
         }
+
+        if self.machine.is_some() {
+            self.remove_unused_bridge(&list(engine).await?).await;
+        }
         Ok(())
     }
 }
 
 /// Creates the wanted network unless it exists, after removing earlier networks with its name. The
-/// networks are listed again after each step, because other daemons may share the engine.
+/// networks are listed again after each step, because other daemons may share the engine. Returns the last list.
 async fn create_if_missing(
     engine: &Engine,
     node_id: &str,
     project: &str,
     wanted: &NetworkCreateRequest,
-) -> Result<(), ExecutorError> {
+) -> Result<Vec<Network>, ExecutorError> {
     let name = &wanted.name;
     let mut refusal = None;
     for _ in 0..STEPS_MAX {
@@ -248,7 +285,7 @@ async fn create_if_missing(
         };
 
         match step {
-            NetworkStep::Join => return Ok(()),
+            NetworkStep::Join => return Ok(present),
             NetworkStep::Create => {
                 // If the last creation was refused and the network is still missing, the refusal is final.
                 refusal.map_or(Ok(()), Err)?;
@@ -403,6 +440,7 @@ fn network(listed: &Value) -> Network {
         id: text(&listed["Id"]),
         name: text(&listed["Name"]),
         driver: text(&listed["Driver"]),
+        internal: listed["Internal"].as_bool(),
         labels: Some(pairs(&listed["Labels"])),
         options: Some(pairs(&listed["Options"])),
         ipam: Some(Ipam { config: Some(subnets.collect()), ..Ipam::default() }),

@@ -4,7 +4,7 @@
 use std::{future::pending, net::Ipv4Addr, path::Path};
 
 use actors_agent::agent::traits::ExecutorError;
-use network::{ContainerSetup, GATEWAY, NameSources, NodeNetwork, NotRouted};
+use network::{ContainerSetup, NameSources, NodeNetwork, NotRouted};
 use protocol::{http::proxy_address, wire};
 use tokio::net::UnixStream;
 
@@ -12,7 +12,7 @@ use crate::{
     EngineAddress, NodeEngine,
     engine::settings::EngineSettings,
     observed_container::ObservedContainer,
-    plan::{Routers, has_overlays, joins_host, network_name, network_names},
+    plan::{Routers, has_overlays, is_gateway, joins_host, network_name, network_names},
 };
 
 /// The PID of a container that does not run, for both the engine and the resolver.
@@ -26,10 +26,16 @@ pub(crate) struct TaskOverlays<'t> {
 
 impl TaskOverlays<'_> {
     /// The networks of a container, or of the one that is about to be created.
-    fn setup(&self, container: Option<&ObservedContainer>) -> ContainerSetup {
+    pub(crate) fn setup(&self, container: Option<&ObservedContainer>) -> ContainerSetup {
         let mut setup = ContainerSetup::of(self.task);
         if joins_host(self.task) || container.is_some_and(|container| !container.has_ingress) {
             setup.ingress = None;
+        }
+        if let Some(container) = container
+            && let Some(endpoints) = &container.settings.endpoints
+        {
+            let published = container.ports.as_ref().map_or(&[][..], |status| &status.ports);
+            setup.links = endpoints.links(&setup, published);
         }
         setup
     }
@@ -43,7 +49,7 @@ impl TaskOverlays<'_> {
         let setup = self.setup(Some(container));
         let pid = container.status.pid;
 
-        let is_routed = pid != NO_PROCESS && setup.addresses().next().is_some();
+        let is_routed = pid != NO_PROCESS && setup.has_routers();
         is_routed.then_some((network, pid, setup))
     }
 
@@ -60,7 +66,7 @@ impl TaskOverlays<'_> {
     ) -> Result<Routers, ExecutorError> {
         let setup = self.setup(container);
         let Some(network) = &self.node.network else { return Ok(Routers::new()) };
-        if setup.addresses().next().is_none() {
+        if !setup.has_routers() {
             return Ok(Routers::new());
         }
 
@@ -90,11 +96,9 @@ impl TaskOverlays<'_> {
         if !self.may_have_lasting_address() {
             return self.routers(None).await;
         }
-        Ok(self
-            .setup(None)
-            .addresses()
-            .map(|address| (address.network_id.clone(), Default::default()))
-            .collect())
+        let setup = self.setup(None);
+        let addresses = setup.overlays.iter().chain(&setup.ingress);
+        Ok(addresses.map(|address| (address.network_id.clone(), Default::default())).collect())
     }
 
     fn may_have_lasting_address(&self) -> bool {
@@ -155,7 +159,8 @@ impl TaskOverlays<'_> {
     /// the containers there, and has to ask the engine for their names.
     fn has_engine_names(&self, container: Option<&ObservedContainer>) -> bool {
         // An operator may have connected the container to more networks than its task has.
-        let observed = container.and_then(|container| container.settings.networks.clone());
+        let observed = container.and_then(|container| container.settings.endpoints.as_ref());
+        let observed = observed.map(|endpoints| endpoints.0.keys().cloned().collect());
         let has_ingress = false;
         let joined = observed.unwrap_or_else(|| network_names(self.task, has_ingress));
 
@@ -164,7 +169,7 @@ impl TaskOverlays<'_> {
             api.find_network(|network| network.is_overlay() && network_name(network) == name)
                 .is_some()
         };
-        joined.iter().any(|name| name != GATEWAY && !is_overlay(name))
+        joined.iter().any(|name| !is_gateway(name) && !is_overlay(name))
     }
 
     /// Returns the error of a container that has lost an interface, once it has.

@@ -1,15 +1,17 @@
 //! Decides what an operator has changed in a running container with Docker's own commands.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use actors_agent::agent::traits::ExecutorError;
+use network::{ContainerSetup, GATEWAY};
 use protocol::template::Context;
 use protocol::wire::{self, task_spec::Runtime};
 use serde_json::Value;
 
+use super::endpoints::ObservedEndpoints;
 use crate::{
     engine::answers::text,
-    plan::{NAME_LABEL, joins_host, network_names, resources},
+    plan::{GatewayUse, NAME_LABEL, is_gateway, joins_host, network_names, resources},
 };
 
 /// The status of a task after `docker pause`. It is not undone, because `docker commit` and backups
@@ -24,10 +26,8 @@ pub(crate) struct ChangeableSettings {
     pub(crate) name: String,
     /// Whether it was created with another name.
     is_renamed: bool,
-    /// The names of its networks, if the engine lists them.
-    pub(crate) networks: Option<BTreeSet<String>>,
-    /// By the names of the networks.
-    mac_addresses: BTreeMap<String, String>,
+    /// `None` unless the engine lists them.
+    pub(crate) endpoints: Option<ObservedEndpoints>,
     memory: Option<i64>,
     memory_reservation: Option<i64>,
     memory_swap: Option<i64>,
@@ -41,11 +41,6 @@ impl ChangeableSettings {
         let (config, host) = (&container["Config"], &container["HostConfig"]);
         let name = container["Name"].as_str().map(|name| name.trim_start_matches('/'));
         let names = name.zip(config["Labels"][NAME_LABEL].as_str());
-        let networks = container["NetworkSettings"]["Networks"].as_object();
-        let networks = networks.filter(|_| config["NetworkDisabled"] != true);
-        let endpoints = networks.into_iter().flatten();
-        let mac_addresses = endpoints
-            .map(|(network, endpoint)| (network.clone(), text(&endpoint["MacAddress"]).to_owned()));
         // The engine drops a limit that the kernel lacks.
         let limit = |name: &str| host[name].as_i64().filter(|limit| *limit > 0);
         Self {
@@ -53,8 +48,7 @@ impl ChangeableSettings {
             has_restart_policy: !matches!(text(&host["RestartPolicy"]["Name"]), "" | "no"),
             name: name.unwrap_or_default().to_owned(),
             is_renamed: names.is_some_and(|(now, first)| now != first),
-            networks: networks.map(|networks| networks.keys().cloned().collect()),
-            mac_addresses: mac_addresses.collect(),
+            endpoints: ObservedEndpoints::read(container),
             memory: limit("Memory"),
             memory_reservation: limit("MemoryReservation"),
             memory_swap: limit("MemorySwap"),
@@ -120,7 +114,8 @@ impl ChangeableSettings {
     pub(crate) fn describe_lost_mac_address(&self, task: &wire::Task) -> Option<String> {
         let container = task.container()?;
 
-        for (network, found) in &self.mac_addresses {
+        for (network, endpoint) in &self.endpoints.as_ref()?.0 {
+            let found = &endpoint.mac_address;
             let Some(wanted) = container.mac_address(network) else { continue };
             if !found.is_empty() && !found.eq_ignore_ascii_case(&wanted.replace('-', ":")) {
                 return Some(format!(
@@ -139,8 +134,25 @@ impl ChangeableSettings {
         has_ingress: bool,
     ) -> Option<(BTreeSet<String>, BTreeSet<String>)> {
         let has_own_network = !joins_host(task) && task.instructions().network_owner().is_none();
-        let mut found = self.networks.clone().filter(|_| has_own_network)?;
-        let wanted = network_names(task, has_ingress);
+        let endpoints = self.endpoints.as_ref().filter(|_| has_own_network)?;
+        let known_name =
+            |name: &String| if is_gateway(name) { GATEWAY.to_owned() } else { name.clone() };
+        let mut found = BTreeSet::from_iter(endpoints.0.keys().map(known_name));
+        let mut wanted = network_names(task, has_ingress);
+
+        let setup = ContainerSetup::of(task);
+        let has_routers = has_ingress || !setup.overlays.is_empty();
+        let is_routed_out =
+            setup.overlays.iter().any(|overlay| endpoints.is_routed_out_by(overlay));
+        if has_routers && GatewayUse::of(task).is_needed(is_routed_out) {
+            wanted.insert(GATEWAY.to_owned());
+        }
+        // A container that release 0.6 has started is in the ingress network beside its other overlay networks.
+        if let Some(ingress) = setup.ingress.filter(|ingress| found.contains(&ingress.network_name))
+        {
+            wanted.insert(ingress.network_name);
+        }
+
         // Podman has another name for the default network.
         if wanted.contains("bridge") && found.remove("podman") {
             found.insert("bridge".to_owned());

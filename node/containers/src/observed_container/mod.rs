@@ -3,6 +3,7 @@
 pub(crate) mod check;
 pub(crate) mod check_schedule;
 mod declared;
+pub(crate) mod endpoints;
 pub(crate) mod health_history;
 pub(crate) mod manual_changes;
 pub(crate) mod process;

@@ -2,6 +2,7 @@
 
 mod api_version;
 mod compose;
+mod gateway_use;
 mod health_check;
 mod mounts;
 mod networks;
@@ -50,16 +51,21 @@ use self::{
     security::security_options,
 };
 
-pub use self::{mounts::tmpfs_flags, overlays::ROUTER_LABEL};
 pub(super) use self::{
+    gateway_use::{FIRST_GATEWAY, GatewayUse},
     networks::{
         Routers, container_networks, has_overlays, joins_host, network_name, network_names,
     },
     options::device_mapping,
-    overlays::{INGRESS_LABEL, PREFIX_OPTION},
+    overlays::{BRIDGE_NAME_OPTION, INGRESS_LABEL, PREFIX_OPTION, gateway_request},
     payloads::payload_mounts,
     resources::resources,
     unsupported_container::UnsupportedContainer,
+};
+pub use self::{
+    gateway_use::{GATEWAY_PRIORITY, is_gateway},
+    mounts::tmpfs_flags,
+    overlays::ROUTER_LABEL,
 };
 
 /// The label with the ID of the node that runs a container or has created a network.
@@ -78,8 +84,9 @@ pub const OWNER_LABEL: &str = "swarm.executor";
 /// The value of that label.
 pub const OWNER: &str = "swarmd";
 
-/// The version of the API from which an engine accepts names for the interfaces of a container.
-const NAMES_INTERFACES_SINCE: ClientVersion = ClientVersion { major_version: 1, minor_version: 48 };
+/// The version of the API from which an engine accepts names and priorities for the interfaces of a container.
+pub(super) const INTERFACE_SETTINGS_SINCE: ClientVersion =
+    ClientVersion { major_version: 1, minor_version: 48 };
 
 /// What the engine needs for the container of a task.
 #[derive(Clone, Debug, PartialEq)]
@@ -96,6 +103,8 @@ pub(super) struct ContainerPlan {
     /// The settings in the networks that the container joins before it starts, by their names.
     /// Engines before version 25 create a container in one network at most.
     pub(super) further_endpoints: BTreeMap<String, EndpointSettings>,
+    /// Decides whether the gateway bridge stays among these, once the networks of the engine are known.
+    pub(super) gateway_use: GatewayUse,
     /// The name server and the settings for the container's `resolv.conf`, if it needs one of ours.
     pub(super) resolver: Option<(Ipv4Addr, DnsConfig)>,
     /// The volumes with a driver configuration, which must exist before the container.
@@ -109,10 +118,21 @@ pub(super) struct ContainerPlan {
 impl ContainerPlan {
     /// Whether the container has a MAC address from the files of its project.
     pub(super) fn has_mac_address(&self) -> bool {
-        let configs = self.body.networking_config.iter();
-        let mut endpoints = configs.flat_map(|config| config.endpoints_config.iter().flatten());
+        self.initial_endpoints().any(|(_, endpoint)| endpoint.mac_address.is_some())
+    }
 
-        endpoints.any(|(_, endpoint)| endpoint.mac_address.is_some())
+    /// Returns the settings in the networks with which the container is created, by their names.
+    pub(super) fn initial_endpoints(&self) -> impl Iterator<Item = (&String, &EndpointSettings)> {
+        let configs = self.body.networking_config.iter();
+        configs.flat_map(|config| config.endpoints_config.iter().flatten())
+    }
+
+    /// Joins the gateway bridge under the name that the engine has for it, or not at all for `None`.
+    pub(super) fn set_gateway(&mut self, name: Option<&str>) {
+        let endpoint = self.further_endpoints.remove(network::GATEWAY);
+        if let Some((name, endpoint)) = name.zip(endpoint) {
+            self.further_endpoints.insert(name.to_owned(), endpoint);
+        }
     }
 }
 
@@ -137,9 +157,10 @@ pub(super) fn container_plan(
     let mounts = mounts(&container.mounts)?;
 
     let mut networks = container_networks(task, routers)?;
-    if version >= NAMES_INTERFACES_SINCE {
+    if version >= INTERFACE_SETTINGS_SINCE {
         networks.apply_interface_settings(&container);
         networks.name_interfaces();
+        networks.rank_ways_out();
     }
     let initial_endpoints = networks.take_initial_endpoints();
 
@@ -182,6 +203,7 @@ pub(super) fn container_plan(
         networks: networks.created,
         external_networks: networks.external,
         further_endpoints: networks.endpoints,
+        gateway_use: networks.gateway_use,
         resolver: networks
             .name_server
             .map(|server| (server, container.dns_config.clone().unwrap_or_default())),

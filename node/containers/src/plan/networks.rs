@@ -12,9 +12,10 @@ use network::{GATEWAY, RouterLink, TaskAddress};
 use protocol::wire::{self, network_spec::ConfigFrom};
 
 use super::{
-    NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, UnsupportedContainer, compose, flag, list, map,
-    overlays::{gateway_request, router_request},
-    ports::port_bindings,
+    NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, UnsupportedContainer, compose, flag,
+    gateway_use::{GATEWAY_PRIORITY, GatewayUse, is_open},
+    list, map,
+    overlays::{ROUTER_LABEL, gateway_request, router_request},
     text,
 };
 
@@ -39,6 +40,8 @@ pub(crate) struct ContainerNetworks {
     pub(super) name_server: Option<Ipv4Addr>,
     /// The address in the ingress network.
     pub(super) ingress: Option<Ipv4Addr>,
+    /// `endpoints` has the gateway bridge whenever `created` has. This decides later whether it stays there.
+    pub(crate) gateway_use: GatewayUse,
 }
 
 fn attached(task: &wire::Task) -> impl Iterator<Item = (&wire::NetworkAttachment, &wire::Network)> {
@@ -56,14 +59,11 @@ pub(crate) fn joins_host(task: &wire::Task) -> bool {
         .any(|(_, it)| it.driver_state.as_ref().is_some_and(|driver| driver.name == "host"))
 }
 
-/// Returns the names of the engine's networks in which the container of a task is.
+/// Returns the names of the engine's networks in which the container of a task is, except the gateway bridge.
 pub(crate) fn network_names(task: &wire::Task, has_ingress: bool) -> BTreeSet<String> {
-    let joined = attached(task).filter(|(_, network)| has_ingress || !network.is_ingress());
+    let joins_ingress = has_ingress && !has_overlays(task);
+    let joined = attached(task).filter(|(_, network)| joins_ingress || !network.is_ingress());
     let mut names: BTreeSet<_> = joined.map(|(_, network)| network_name(network).clone()).collect();
-    let others = attached(task).map(|(_, network)| network).filter(|it| !it.is_ingress());
-    if (has_ingress || has_overlays(task)) && needs_gateway(task, &Vec::from_iter(others)) {
-        names.insert(GATEWAY.to_owned());
-    }
 
     if names.is_empty() {
         let predefined = if task.engine_flags().is_network_disabled() { "none" } else { "bridge" };
@@ -98,8 +98,17 @@ pub(crate) fn container_networks(
             let joined = TaskAddress::of(attachment).zip(routers.get(&network.id));
             let (address, link) =
                 joined.ok_or_else(|| UnsupportedContainer::Overlay(name.clone()))?;
-            networks.created.push(router_request(name, &address, link, &task.node_id));
-            networks.join_router(name, &address, network.is_ingress());
+            if network.is_ingress() {
+                networks.ingress = Some(address.address);
+            } else {
+                networks.name_server.get_or_insert(address.gateway);
+            }
+
+            if !link.is_indirect {
+                let request = router_request(name, &address, link, is_open(network), &task.node_id);
+                networks.created.push(request);
+                networks.join_router(name, &address);
+            }
             continue;
         }
         let driver = network.driver_state.as_ref().or(spec.driver_config.as_ref());
@@ -126,10 +135,15 @@ pub(crate) fn container_networks(
         networks.mode.get_or_insert_with(|| name.clone());
         networks.endpoints.insert(name, endpoint);
     }
-    let others = Vec::from_iter(others.into_iter().map(|(_, network)| network));
-    if let Some(link) = routers.values().next().filter(|_| needs_gateway(task, &others)) {
-        networks.created.push(gateway_request(link, &task.node_id));
-        networks.endpoints.insert(GATEWAY.to_owned(), EndpointSettings::default());
+
+    if let Some(link) = routers.values().next() {
+        networks.gateway_use = GatewayUse::of(task);
+        let has_open_router =
+            others.iter().any(|(_, network)| network.is_overlay() && is_open(network));
+        if has_open_router || networks.gateway_use.is_needed(false) {
+            networks.created.push(gateway_request(link.mtu, &task.node_id));
+            networks.endpoints.insert(GATEWAY.to_owned(), EndpointSettings::default());
+        }
     }
     Ok(networks)
 }
@@ -156,6 +170,28 @@ impl ContainerNetworks {
         }
     }
 
+    /// Tells the engine which network of a container in an overlay network gets the default route: the gateway bridge, or
+    /// else a bridge of the cluster, or else a router. The engine would select it by the names of the networks.
+    pub(super) fn rank_ways_out(&mut self) {
+        if self.name_server.is_none() {
+            return;
+        }
+
+        let is_router = |name: &str| {
+            let request = self.created.iter().find(|request| request.name == name);
+            let labels = request.and_then(|request| request.labels.as_ref());
+            labels.is_some_and(|labels| labels.contains_key(ROUTER_LABEL))
+        };
+        for (name, endpoint) in &mut self.endpoints {
+            endpoint.gw_priority = match name.as_str() {
+                GATEWAY => Some(GATEWAY_PRIORITY),
+                name if self.external.contains(name) => Some(-1),
+                name if is_router(name) => None,
+                _ => Some(1),
+            };
+        }
+    }
+
     /// Gives the interfaces the names and MAC addresses in the files of a project.
     pub(super) fn apply_interface_settings(&mut self, container: &wire::ContainerSpec) {
         for (network, endpoint) in &mut self.endpoints {
@@ -179,31 +215,14 @@ impl ContainerNetworks {
     }
 
     /// The engine gets no aliases: our resolver has the names.
-    fn join_router(&mut self, name: &str, address: &TaskAddress, is_ingress: bool) {
+    fn join_router(&mut self, name: &str, address: &TaskAddress) {
         let ipv4_address = Some(address.address.to_string());
         let ipam_config =
             Some(EndpointIpamConfig { ipv4_address, ..EndpointIpamConfig::default() });
         let endpoint = EndpointSettings { ipam_config, ..EndpointSettings::default() };
         self.endpoints.insert(name.to_owned(), endpoint);
         self.mode.get_or_insert_with(|| name.to_owned());
-        match is_ingress {
-            true => self.ingress = Some(address.address),
-            false => self.name_server = self.name_server.or(Some(address.gateway)),
-        }
     }
-}
-
-/// Whether a container with routers and these other networks than ingress needs the gateway bridge: for a
-/// way out that no network of the node gives it, or for its ports in host mode.
-fn needs_gateway(task: &wire::Task, networks: &[&wire::Network]) -> bool {
-    // A user's network may be internal, so it never replaces the gateway bridge.
-    let is_open = |network: &&&wire::Network| {
-        !network.is_of_engine() && network.spec.as_ref().is_none_or(|spec| !spec.internal)
-    };
-    let mut open = networks.iter().filter(is_open).peekable();
-    let needs_way_out =
-        networks.is_empty() || open.peek().is_some() || !port_bindings(task).is_empty();
-    needs_way_out && open.all(|network| network.is_overlay())
 }
 
 /// Returns the network that every engine has already and that stands for this one. An engine has

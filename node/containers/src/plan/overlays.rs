@@ -11,11 +11,14 @@ use super::{NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, map, text};
 /// The label with the identity of the link through which a network reaches its router.
 pub const ROUTER_LABEL: &str = "swarm.network.router";
 
-/// The label with the address of a container in the ingress network.
+/// The label with the address by which the machines know a container in the ingress network.
 pub(crate) const INGRESS_LABEL: &str = "swarm.ingress.addr";
 
 /// The option that keeps the interface to the gateway from being `eth0`.
 pub(crate) const PREFIX_OPTION: &str = "com.docker.network.container_iface_prefix";
+
+/// The option with the name of a bridge in the kernel.
+pub(crate) const BRIDGE_NAME_OPTION: &str = "com.docker.network.bridge.name";
 
 const ETHERNET_MTU: u32 = 1500;
 
@@ -29,11 +32,13 @@ fn options<const N: usize>(pairs: [(&str, &str); N]) -> BTreeMap<String, String>
 }
 
 /// In the mode `private`, even neighbours talk through the router. The range of each subnet is its gateway
-/// alone, so that the engine cannot hand out an address of the cluster.
+/// alone, so that the engine cannot hand out an address of the cluster. Only in a network that is not `internal` does
+/// the engine give containers a default route.
 pub(super) fn router_request(
     name: &str,
     address: &TaskAddress,
     link: &RouterLink,
+    is_way_out: bool,
     node_id: &str,
 ) -> NetworkCreateRequest {
     let subnets = address.gateways.iter().map(|gateway| IpamConfig {
@@ -47,7 +52,7 @@ pub(super) fn router_request(
     NetworkCreateRequest {
         name: name.to_owned(),
         driver: text("macvlan"),
-        internal: Some(true),
+        internal: Some(!is_way_out),
         ipam: Some(Ipam { config: Some(subnets.collect()), ..Ipam::default() }),
         options: map(options([("parent", &link.name), ("macvlan_mode", "private")])),
         labels: map(labels),
@@ -55,15 +60,15 @@ pub(super) fn router_request(
     }
 }
 
-/// Containers on the bridge cannot reach each other. Its name is also its ID.
-pub(super) fn gateway_request(link: &RouterLink, node_id: &str) -> NetworkCreateRequest {
-    let mtu = (link.mtu + TUNNEL_BYTES).min(ETHERNET_MTU).to_string();
+/// Containers on the bridge cannot reach each other. Its ID in the cluster is [`GATEWAY`], whatever its name on the engine.
+pub(crate) fn gateway_request(overlay_mtu: u32, node_id: &str) -> NetworkCreateRequest {
+    let mtu = (overlay_mtu + TUNNEL_BYTES).min(ETHERNET_MTU).to_string();
     NetworkCreateRequest {
         name: GATEWAY.to_owned(),
         driver: text("bridge"),
         options: map(options([
             ("com.docker.network.bridge.enable_icc", "false"),
-            ("com.docker.network.bridge.name", GATEWAY),
+            (BRIDGE_NAME_OPTION, GATEWAY),
             (MTU_OPTION, &mtu),
             (PREFIX_OPTION, "gw"),
         ])),

@@ -5,8 +5,7 @@
 
 use axum::{extract::Request, response::Response};
 use http::StatusCode;
-use network::GATEWAY;
-use node_containers::NETWORK_LABEL;
+use node_containers::{NETWORK_LABEL, is_gateway};
 use serde_json::Value;
 
 use super::networks::{is_helper, known_cluster_networks, of_engine};
@@ -82,7 +81,7 @@ fn show_networks(container: &mut Value, helpers: &[Value]) {
     let Some(Value::Object(endpoints)) = container.pointer_mut("/NetworkSettings/Networks") else {
         return;
     };
-    endpoints.remove(GATEWAY);
+    endpoints.retain(|name, _| !is_gateway(name));
 
     let mut requested_servers = None;
     for (name, endpoint) in endpoints.iter_mut().filter(|(_, endpoint)| endpoint.is_object()) {

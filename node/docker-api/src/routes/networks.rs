@@ -142,7 +142,7 @@ pub(super) async fn find_local(call: &Call, name: &str) -> Result<Option<Value>>
 /// Finds the helper of a network of the cluster by the name of that network, or a prefix of its ID.
 pub(super) async fn find_helper(call: &Call, name: &str) -> Result<Option<Value>> {
     let mut helpers = of_engine(call, "/networks").await?;
-    helpers.retain(|it| is_helper(it) && it["Name"] != GATEWAY);
+    helpers.retain(|it| is_helper(it) && it["Labels"][NETWORK_LABEL] != GATEWAY);
     let has_id = |it: &&Value| text(&it["Labels"][NETWORK_LABEL]).starts_with(name);
     let helper = helpers.iter().find(|it| it["Name"] == name).or(helpers.iter().find(has_id));
     match helper {

@@ -47,11 +47,16 @@ impl AppliedNetworks {
 }
 
 pub(super) fn router_plans(state: &MachineState) -> RouterPlans {
-    let NetworkUpdate { host, networks, .. } = &*state.without_withdrawn();
+    let update = state.without_withdrawn();
     let plan = |(id, network): (&String, _)| {
-        Some((id.clone(), RouterPlan::new(network, *host, &state.peer_numbers)?))
+        Some((id.clone(), RouterPlan::new(network, update.host, &state.peer_numbers)?))
     };
-    networks.iter().filter_map(plan).collect()
+
+    let mut plans = update.networks.iter().filter_map(plan).collect();
+    if let Some(passages) = &state.passages {
+        passages.add_to(&mut plans, &update);
+    }
+    plans
 }
 
 #[cfg(test)]

@@ -20,8 +20,11 @@ use protocol::swarm::{NetworkProblem, NetworkUpdate};
 pub(crate) use self::applied::AppliedNetworks;
 use self::applied::router_plans;
 use crate::{
-    kernel::{host, ignore_absent, namespace, nft, router},
-    logic::encryption::WIREGUARD_ID,
+    kernel::{host, ignore_absent, namespace, nft, passages::read_bridge, router},
+    logic::{
+        encryption::WIREGUARD_ID,
+        passages::{GatewayBridge, Passages},
+    },
     machine::{FileVersion, Machine, MachineState},
     resolver::control,
 };
@@ -95,6 +98,7 @@ impl MachineNode {
 
         let mut state = before.clone_without_networks();
         state.cluster_id.clone_from(cluster_id);
+        state.passages.get_or_insert_with(|| Passages::after_last_release(&before.networks));
         let is_of_other_node = before.node_id != *node_id && machine.has_node(&before.node_id);
         match wanted {
             Some(wanted)
@@ -171,9 +175,11 @@ impl MachineNode {
         }
     }
 
-    /// Whether the rules of the host have this generation, and the resolver listens in every router.
-    pub(crate) fn is_intact(&self, host_generation: u32) -> bool {
+    /// Whether the rules of the host have this generation, the gateway bridge is the same, and the resolver listens in
+    /// every router.
+    pub(crate) fn is_intact(&self, host_generation: u32, bridge: Option<GatewayBridge>) -> bool {
         nft::generation().is_ok_and(|generation| generation == host_generation)
+            && read_bridge().is_ok_and(|present| present == bridge)
             && control::ask(&self.machine).is_ok_and(|status| status.errors.is_empty())
     }
 

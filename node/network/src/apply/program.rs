@@ -1,9 +1,14 @@
-//! Programs the kernel for a new state of the machine: WireGuard, the routers, and then the host.
+//! Programs the kernel for a new state of the machine: WireGuard, the entrances, the routers, and then the host.
 //!
 //! A router is the network namespace that serves one overlay network on this machine. A repair
 //! compares the plans with the kernel, while an ordinary change compares them with the last plans.
 
-use std::{collections::BTreeSet, fs::File, io, net::Ipv4Addr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::File,
+    io,
+    net::Ipv4Addr,
+};
 
 use protocol::swarm::NetworkProblem;
 
@@ -13,7 +18,7 @@ use super::{
     in_parallel, problem,
 };
 use crate::{
-    kernel::{host, router, wireguard},
+    kernel::{host, passages::read_bridge, router, wireguard},
     logic::{
         encryption::{WIREGUARD_ID, WireguardPlan},
         host::HostPlan,
@@ -50,7 +55,14 @@ impl MachineNode {
         let ingress = networks
             .find(|network| network.settings.as_ref().is_some_and(|settings| settings.ingress));
         state.peer_numbers = peer_numbers(&before.peer_numbers, ingress);
-        let change = RouterChange {
+
+        let passages = state.passages.get_or_insert_default();
+        passages.bridge = read_bridge()?;
+        passages.renumber(&state.networks);
+        let shortages = passages.shortages().into_iter();
+        let mut problems = Vec::from_iter(shortages.map(|(id, reason)| problem(id, &reason)));
+
+        let mut change = RouterChange {
             before,
             old: &present.plans,
             new: router_plans(state),
@@ -59,7 +71,10 @@ impl MachineNode {
 
         self.remove_unwanted(&change)?;
         let wireguard = self.program_wireguard(&change, state);
-        let mut problems = self.program_routers(&change, &wireguard, state);
+        let failed_entrances = self.program_entrances(&change);
+        close_entrances(&mut change.new, failed_entrances.keys());
+        problems.extend(failed_entrances.iter().map(|(id, error)| problem(id, error)));
+        problems.extend(self.program_routers(&change, &wireguard, state));
         problems.extend(program_host(&change, state));
         Ok((change.new, problems))
     }
@@ -113,6 +128,39 @@ impl MachineNode {
         Ok(Some(namespace))
     }
 
+    /// Creates or corrects the links of the entrances that are new or have changed, and of all in a repair. Returns the
+    /// errors by the IDs of the networks.
+    fn program_entrances(&self, change: &RouterChange<'_>) -> BTreeMap<String, io::Error> {
+        let RouterChange { before, old, new, .. } = change;
+        let mut errors = BTreeMap::new();
+        let Some((ingress_id, ingress)) = new.iter().find(|(_, plan)| plan.settings.is_ingress)
+        else {
+            return errors;
+        };
+
+        for (id, plan) in new {
+            let Some(entrance) = plan.entrance else { continue };
+            let is_unchanged = old.get(id).is_some_and(|applied| {
+                applied.entrance == plan.entrance && applied.settings == plan.settings
+            });
+            let has_both_routers =
+                [id, ingress_id].iter().all(|id| before.routers.contains_key(*id));
+            if is_unchanged && has_both_routers && !change.is_repair {
+                continue;
+            }
+
+            let connect = || {
+                let outer = self.provide_namespace(ingress.settings.vxlan_id)?;
+                let inner = self.provide_namespace(plan.settings.vxlan_id)?;
+                router::connect_entrance(&outer, &inner, &plan.settings, entrance)
+            };
+            if let Err(error) = connect() {
+                errors.insert(id.clone(), error);
+            }
+        }
+        errors
+    }
+
     /// Programs the routers that are new, have changed or have failed, and all routers in a repair.
     /// Records the working routers in `state`, and returns the problems of the failed routers. A
     /// failure of `wireguard` affects only the encrypted networks.
@@ -161,6 +209,17 @@ impl MachineNode {
             }
         }
         problems
+    }
+}
+
+/// Takes the entrances of these networks out of the plans. A route through a missing link would fail the ingress router, and
+/// with it the ports of all other networks.
+fn close_entrances<'i>(plans: &mut RouterPlans, network_ids: impl Iterator<Item = &'i String>) {
+    let closed = network_ids.filter_map(|id| plans.get_mut(id)?.entrance.take());
+    let routers = BTreeSet::from_iter(closed.map(|entrance| entrance.router_side));
+
+    if let Some(ingress) = plans.values_mut().find(|plan| plan.settings.is_ingress) {
+        ingress.behind_entrances.retain(|_, router| !routers.contains(router));
     }
 }
 

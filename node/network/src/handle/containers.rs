@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// How long a task waits for its routers before it reports why.
-const ROUTER_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const ROUTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The link of the host through which containers join a router.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,6 +30,9 @@ pub struct RouterLink {
     pub identity: String,
     /// The MTU of the link.
     pub mtu: u32,
+    /// Whether the container stays out of this network. That holds for the ingress network if another router of the task
+    /// is the entrance for its ports.
+    pub is_indirect: bool,
 }
 
 /// Why a task has no routers.
@@ -83,8 +86,16 @@ impl NodeNetwork {
 
         let applied = self.shared.applied.borrow();
         let mut links = BTreeMap::new();
-        for TaskAddress { network_id, .. } in setup.addresses() {
+        for TaskAddress { network_id, .. } in &setup.overlays {
             links.insert(network_id.clone(), self.link(&applied, network_id, task_id)?);
+        }
+
+        if let Some(TaskAddress { network_id, .. }) = &setup.ingress {
+            let passages = applied.state.passages.as_ref();
+            let keeps_link = passages.is_some_and(|passages| passages.keeps_ingress_link(task_id));
+            let is_indirect = !setup.overlays.is_empty() && !keeps_link;
+            let link = self.link(&applied, network_id, task_id)?;
+            links.insert(network_id.clone(), RouterLink { is_indirect, ..link });
         }
         Ok(links)
     }
@@ -113,7 +124,7 @@ impl NodeNetwork {
         let identity = format!("{}/{machine}/{}", boot_id(), router.link);
         let name =
             if router.has_alias { link_alias(router.link) } else { link_name(settings.vxlan_id) };
-        Ok(RouterLink { name, identity, mtu: settings.mtu })
+        Ok(RouterLink { name, identity, mtu: settings.mtu, is_indirect: false })
     }
 
     /// Adds the routes and rules of a container that has started. A repetition changes nothing.
@@ -123,7 +134,7 @@ impl NodeNetwork {
 
         blocking(move || {
             // An earlier container, or an earlier run, may have had the address with another MAC address.
-            for task in setup.addresses() {
+            for task in setup.interfaces() {
                 let settings = state
                     .networks
                     .networks
@@ -140,7 +151,7 @@ impl NodeNetwork {
         .await
     }
 
-    /// Leads the clients of a TCP port from the ingress network to a server that listens only on another address.
+    /// Leads the clients of a TCP port to a server that listens only in another overlay network than the one of their arrival.
     pub async fn translate_port(
         &self,
         pid: i32,
@@ -150,8 +161,7 @@ impl NodeNetwork {
         blocking(move || container::translate_port(pid, &setup, listener)).await
     }
 
-    /// Removes the rules for name resolution that [`Self::complete`] has added, from a container
-    /// that keeps running without these networks.
+    /// Reverts [`Self::complete`] for a container that keeps running without these networks.
     pub async fn detach(&self, pid: i32, setup: ContainerSetup) -> io::Result<()> {
         blocking(move || container::detach(pid, &setup)).await
     }
@@ -177,7 +187,7 @@ impl NodeNetwork {
             let link_of = |address: &TaskAddress| {
                 applied.borrow().state.routers.get(&address.network_id).map(|router| router.link)
             };
-            let links = Vec::from_iter(setup.addresses().map(link_of));
+            let links = Vec::from_iter(setup.interfaces().map(link_of));
 
             if checked_links.as_ref() != Some(&links) {
                 checked_links = Some(links);

@@ -2,6 +2,7 @@
 
 mod containers;
 mod description;
+mod gateway;
 mod traffic;
 
 use std::{

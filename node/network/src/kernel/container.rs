@@ -2,9 +2,10 @@
 //! of its DNS queries. The redirection is removed if the container leaves its networks.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File},
     io,
-    net::SocketAddr,
+    net::{Ipv4Addr, SocketAddr},
     os::unix::fs::MetadataExt,
     path::Path,
 };
@@ -25,15 +26,21 @@ use super::{
     sysctl,
 };
 use crate::logic::{
-    container::{ContainerSetup, OUTGOING_MARK, TRANSLATED_MARK, TaskAddress},
+    container::{
+        BridgeAddress, ContainerSetup, OUTGOING_MARK, TRANSLATED_MARK, TaskAddress, port_ranges,
+    },
     router::MAIN_TABLE,
 };
 
-/// The routing table that leads to the ingress router.
-const INGRESS_TABLE: u32 = 100;
+/// The routing tables for replies: to the clients of ports in ingress mode, and to those of ports in host mode.
+const ENTRY_TABLE: u32 = 100;
+const BRIDGE_TABLE: u32 = 101;
 
-/// The priority of the rules for marked packets. They precede the rules for replies.
+/// The priorities of the rules, which apply in this order.
 const MARKS_PRIORITY: u32 = 99;
+const SOURCES_PRIORITY: u32 = 100;
+const NEIGHBOURS_PRIORITY: u32 = 101;
+const UDP_PORTS_PRIORITY: u32 = 102;
 
 /// The value of `rp_filter` that accepts a packet on any link.
 const LOOSE_FILTER: &str = "2";
@@ -45,9 +52,15 @@ pub(crate) fn open(pid: i32) -> Option<File> {
     (!is_own).then_some(namespace)
 }
 
+/// Whether an address with its prefix is that of an interface, and not the copy from [`list_overlay_first`].
+fn is_interface_of(task: &TaskAddress, address: &Ipv4Net) -> bool {
+    address.addr() == task.address && address.prefix_len() < address.max_prefix_len()
+}
+
 fn has_addresses(netlink: &Netlink, setup: &ContainerSetup) -> io::Result<bool> {
     let present = netlink.addresses()?;
-    Ok(setup.addresses().all(|task| present.iter().any(|(_, it)| it.addr() == task.address)))
+    let is_present = |task| present.iter().any(|(_, address)| is_interface_of(task, address));
+    Ok(setup.interfaces().all(is_present))
 }
 
 /// Whether a container that runs lacks one of its interfaces.
@@ -66,60 +79,109 @@ pub(crate) fn complete(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
             return Ok(());
         }
 
-        let (mut requests, mut hidden) = (Vec::new(), None);
-        for TaskAddress { gateway, gateways, .. } in &setup.overlays {
-            let others = gateways.iter().filter(|subnet| !subnet.contains(gateway));
-            requests.extend(others.map(|subnet| NewRoute(route(MAIN_TABLE, *subnet, *gateway))));
-        }
-
-        // Replies to clients of published ports leave through the ingress router. A UDP server selects its
-        // source address by the route, so it is known by its port.
-        if let Some(TaskAddress { address, gateway, gateways, .. }) = &setup.ingress {
-            let mut replies =
-                rule(100, INGRESS_TABLE, vec![RuleAttribute::Source((*address).into())]);
-            replies.header.src_len = 32;
-            let neighbours = rule(101, MAIN_TABLE, vec![RuleAttribute::SuppressPrefixLen(0)]);
-            // The subnet leaves the main table, where it would hide a network outside with its addresses.
-            let subnet =
-                gateways.iter().find(|subnet| subnet.addr() == *gateway).map(Ipv4Net::trunc);
-            let link = netlink.addresses()?.into_iter().find(|(_, it)| it.addr() == *address);
-            let Some((subnet, (link, _))) = subnet.zip(link) else { return Ok(()) };
-            requests.push(NewRoute(link_route(INGRESS_TABLE, subnet, link)));
-            requests.push(NewRoute(route(INGRESS_TABLE, Ipv4Net::default(), *gateway)));
-            hidden = Some(DelRoute(link_route(MAIN_TABLE, subnet, link)));
-            requests.extend([NewRule(replies), NewRule(neighbours)]);
-            requests.extend(setup.udp_ranges().into_iter().map(|(start, end)| {
-                let port = RuleAttribute::SourcePortRange(RulePortRange { start, end });
-                NewRule(rule(
-                    102,
-                    INGRESS_TABLE,
-                    vec![RuleAttribute::IpProtocol(IpProtocol::Udp), port],
-                ))
-            }));
-        }
-
+        add_routes(&netlink, setup).describe("cannot change the routes of the container")?;
         if let Some(rules) = setup.udp_rules() {
             let is_outgoing = vec![RuleAttribute::FwMark(OUTGOING_MARK)];
-            requests.push(NewRule(rule(MARKS_PRIORITY, MAIN_TABLE, is_outgoing)));
-            // These flows leave by the main table, so their answers do not arrive on the ingress
+            netlink.add(NewRule(rule(MARKS_PRIORITY, MAIN_TABLE, is_outgoing)))?;
+            // These flows leave by the main table, so their answers do not arrive on the entry
             // link. A strict filter of reverse paths would drop those answers.
             sysctl("ipv4/conf/all/rp_filter", LOOSE_FILTER)?;
             nft::run(&rules)?;
         }
-
-        for request in requests {
-            netlink.add(request).describe("cannot add a route to the container")?;
-        }
-        if let Some(request) = hidden {
-            ignore_absent(netlink.execute(request, PLAIN))
-                .describe("cannot delete a route of the container")?;
-        }
-
         redirect_queries(setup)
     })
 }
 
-/// Passes the connections for a port of the ingress address to a listener. Clients keep their addresses.
+fn add_routes(netlink: &Netlink, setup: &ContainerSetup) -> io::Result<()> {
+    if let Some(main) = setup.main_overlay().filter(|_| setup.links.is_routed_out) {
+        list_overlay_first(netlink, setup, main)?;
+        if let Some(bridge) = setup.links.bridge {
+            keep_bridge_for_replies(netlink, setup, main, bridge)?;
+        }
+    }
+
+    for TaskAddress { gateway, gateways, .. } in &setup.overlays {
+        for subnet in gateways.iter().filter(|subnet| !subnet.contains(gateway)) {
+            netlink.add(NewRoute(route(MAIN_TABLE, *subnet, *gateway)))?;
+        }
+    }
+
+    let Some(entry) = setup.entry() else { return Ok(()) };
+    let mut addresses = netlink.addresses()?.into_iter();
+    let Some((link, address)) = addresses.find(|(_, address)| is_interface_of(entry, address))
+    else {
+        return Ok(());
+    };
+    let to_subnet = |table| link_route(table, address.trunc(), link);
+
+    netlink.add(NewRoute(to_subnet(ENTRY_TABLE)))?;
+    netlink.add(NewRoute(route(ENTRY_TABLE, Ipv4Net::default(), entry.gateway)))?;
+    route_replies(netlink, entry.address, &setup.udp_ports, ENTRY_TABLE)?;
+
+    // In the main table, the ingress subnet would hide a network outside with its addresses.
+    if setup.ingress_interface().is_some() {
+        ignore_absent(netlink.execute(DelRoute(to_subnet(MAIN_TABLE)), PLAIN))?;
+    }
+    Ok(())
+}
+
+/// Makes an address in an overlay network the first one that a program finds, if the engine lists a bridge before. Other
+/// machines cannot reach the address on a bridge.
+fn list_overlay_first(
+    netlink: &Netlink,
+    setup: &ContainerSetup,
+    main: &TaskAddress,
+) -> io::Result<()> {
+    let mut addresses = netlink.addresses()?.into_iter();
+    let Some((link, first)) = addresses.find(|(_, address)| !address.addr().is_loopback()) else {
+        return Ok(());
+    };
+
+    let is_reachable = setup.overlays.iter().any(|overlay| overlay.address == first.addr());
+    if !is_reachable && netlink.link_at(link)?.is_some_and(|link| link.is_veth()) {
+        netlink.prepend_address(link, main.address)?;
+    }
+    Ok(())
+}
+
+/// Moves the default route from the gateway bridge to a router, because programs also find their address by that route.
+/// The engine forwards ports in host mode only to the network to which it has given the default route.
+fn keep_bridge_for_replies(
+    netlink: &Netlink,
+    setup: &ContainerSetup,
+    main: &TaskAddress,
+    bridge: BridgeAddress,
+) -> io::Result<()> {
+    netlink.add(NewRoute(route(BRIDGE_TABLE, Ipv4Net::default(), bridge.host)))?;
+    route_replies(netlink, bridge.address, &setup.links.udp_ports, BRIDGE_TABLE)?;
+
+    netlink.add(NewRoute(route(MAIN_TABLE, Ipv4Net::default(), main.gateway)))
+}
+
+/// Sends the packets from an address by a routing table. A UDP server selects its source address by the route, so it is
+/// known by its port. Its neighbours still get their replies by the main table.
+fn route_replies(
+    netlink: &Netlink,
+    source: Ipv4Addr,
+    udp_ports: &BTreeSet<u16>,
+    table: u32,
+) -> io::Result<()> {
+    let mut from_source = rule(SOURCES_PRIORITY, table, vec![RuleAttribute::Source(source.into())]);
+    from_source.header.src_len = 32;
+    netlink.add(NewRule(from_source))?;
+
+    let without_default = vec![RuleAttribute::SuppressPrefixLen(0)];
+    netlink.add(NewRule(rule(NEIGHBOURS_PRIORITY, MAIN_TABLE, without_default)))?;
+
+    for (start, end) in port_ranges(udp_ports) {
+        let ports = RuleAttribute::SourcePortRange(RulePortRange { start, end });
+        let from_ports = vec![RuleAttribute::IpProtocol(IpProtocol::Udp), ports];
+        netlink.add(NewRule(rule(UDP_PORTS_PRIORITY, table, from_ports)))?;
+    }
+    Ok(())
+}
+
+/// Passes the connections for a port of the entry address to a listener. Clients keep their addresses.
 pub(crate) fn translate_port(
     pid: i32,
     setup: &ContainerSetup,
@@ -143,7 +205,7 @@ pub(crate) fn translate_port(
         }
         netlink.add(NewRule(rule(
             MARKS_PRIORITY,
-            INGRESS_TABLE,
+            ENTRY_TABLE,
             vec![RuleAttribute::FwMark(TRANSLATED_MARK)],
         )))?;
         nft::run(&rules)
@@ -168,11 +230,25 @@ fn redirect_queries(setup: &ContainerSetup) -> io::Result<()> {
     nft::run(&rules)
 }
 
-/// Removes the rules that redirect DNS queries from a container that has left the networks in
-/// `setup`. A container that has ended needs nothing.
+/// Reverts [`complete`] for a container that has left the networks in `setup`. A container that has ended needs nothing.
 pub(crate) fn detach(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
     let Some(namespace) = open(pid) else { return Ok(()) };
     let Some(rules) = setup.name_rules_deletion() else { return Ok(()) };
 
-    within(&namespace, || nft::run(&rules))
+    within(&namespace, || {
+        let netlink = Netlink::route()?;
+        for (link, address) in netlink.addresses()? {
+            if setup.overlays.iter().any(|overlay| overlay.address == address.addr()) {
+                netlink.delete_address(link, address)?;
+            }
+        }
+
+        // The default route has ended with the interface, and the engine believes that the bridge still has it.
+        if netlink.default_gateway(MAIN_TABLE)?.is_none()
+            && let Some(host) = netlink.default_gateway(BRIDGE_TABLE)?
+        {
+            netlink.add(NewRoute(route(MAIN_TABLE, Ipv4Net::default(), host)))?;
+        }
+        nft::run(&rules)
+    })
 }

@@ -1,6 +1,12 @@
 //! Links and their addresses.
 
-use std::{collections::BTreeSet, fs::File, io, net::IpAddr, os::fd::AsRawFd};
+use std::{
+    collections::BTreeSet,
+    fs::File,
+    io,
+    net::{IpAddr, Ipv4Addr},
+    os::fd::AsRawFd,
+};
 
 use ipnet::Ipv4Net;
 use netlink_packet_route::{
@@ -8,7 +14,7 @@ use netlink_packet_route::{
     RouteNetlinkMessage::{
         DelAddress, DelLink, GetAddress, GetLink, NewAddress, NewLink, NewLinkProp, SetLink,
     },
-    address::{AddressAttribute, AddressMessage},
+    address::{AddressAttribute, AddressMessage, AddressScope},
     link::{
         InfoData, InfoKind, InfoVeth, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
         Prop,
@@ -39,8 +45,17 @@ impl Link {
             matches!(info, LinkInfo::Data(InfoData::Vxlan(all))
                 if settings.iter().all(|setting| all.contains(setting)))
         };
-        let mut attributes = self.0.attributes.iter();
-        attributes.any(|it| matches!(it, LinkAttribute::LinkInfo(infos) if infos.iter().any(fits)))
+        self.has_info(fits)
+    }
+
+    pub(super) fn is_veth(&self) -> bool {
+        self.has_info(|info| *info == LinkInfo::Kind(InfoKind::Veth))
+    }
+
+    fn has_info(&self, fits: impl Fn(&LinkInfo) -> bool) -> bool {
+        self.0.attributes.iter().any(|attribute| {
+            matches!(attribute, LinkAttribute::LinkInfo(infos) if infos.iter().any(&fits))
+        })
     }
 }
 
@@ -62,14 +77,23 @@ fn address_message(index: u32, address: Ipv4Net) -> AddressMessage {
 
 impl Netlink {
     pub(super) fn link(&self, name: &str) -> io::Result<Option<Link>> {
+        self.find_link(message(name, [])).describe(format_args!("cannot read link {name}"))
+    }
+
+    pub(super) fn link_at(&self, index: u32) -> io::Result<Option<Link>> {
+        let mut request = LinkMessage::default();
+        request.header.index = index;
+        self.find_link(request).describe(format_args!("cannot read link {index}"))
+    }
+
+    fn find_link(&self, request: LinkMessage) -> io::Result<Option<Link>> {
         let mut found = None;
-        let result = self.request(GetLink(message(name, [])), PLAIN, |answer| {
+        let result = self.request(GetLink(request), PLAIN, |answer| {
             if let NewLink(link) = answer {
                 found = Some(Link(link));
             }
         });
-        ignore_absent(result).describe(format_args!("cannot read link {name}"))?;
-        Ok(found)
+        ignore_absent(result).map(|()| found)
     }
 
     pub(super) fn existing_link(&self, name: &str) -> io::Result<Link> {
@@ -107,6 +131,58 @@ impl Netlink {
         self.create_link(name, InfoKind::Veth, Some(data), Vec::new())
     }
 
+    /// Whether a link is paired with `peer` in the namespace of the socket `inner`.
+    pub(super) fn has_veth(&self, name: &str, inner: &Self, peer: &str) -> io::Result<bool> {
+        let ends = self.link(name)?.zip(inner.link(peer)?);
+        Ok(ends.is_some_and(|(outer, inner)| inner.has(&LinkAttribute::Link(outer.index()))))
+    }
+
+    /// Creates a pair of links in place of any others with these names. `inner` is a socket in `namespace`.
+    pub(super) fn replace_veth(
+        &self,
+        name: &str,
+        inner: &Self,
+        peer: &str,
+        namespace: &File,
+    ) -> io::Result<()> {
+        self.delete_link(name)?;
+        inner.delete_link(peer)?;
+        self.create_veth(name, peer, namespace)
+    }
+
+    /// The same, unless the pair exists.
+    pub(super) fn provide_veth(
+        &self,
+        name: &str,
+        inner: &Self,
+        peer: &str,
+        namespace: &File,
+    ) -> io::Result<()> {
+        if self.has_veth(name, inner, peer)? {
+            return Ok(());
+        }
+        self.replace_veth(name, inner, peer, namespace)
+    }
+
+    /// Makes a link a port of the bridge with an index, unless it is one.
+    pub(super) fn add_to_bridge(&self, name: &str, bridge: u32) -> io::Result<()> {
+        let controller = LinkAttribute::Controller(bridge);
+        if self.existing_link(name)?.has(&controller) {
+            return Ok(());
+        }
+
+        let result = self.execute(SetLink(message(name, [controller])), PLAIN);
+        result.describe(format_args!("cannot add link {name} to its bridge"))
+    }
+
+    /// Gives a link a further address, which it lists before its others and does not use to reach other networks.
+    pub(super) fn prepend_address(&self, index: u32, address: Ipv4Addr) -> io::Result<()> {
+        let mut message = address_message(index, address.into());
+        // The kernel sorts the addresses of a link by their scopes.
+        message.header.scope = AddressScope::Link;
+        self.execute(NewAddress(message), REPLACE).describe("cannot add an address")
+    }
+
     /// Brings a link up with an MTU, and gives it exactly these addresses. Returns its index.
     pub(super) fn configure(&self, name: &str, mtu: u32, addresses: &[Ipv4Net]) -> io::Result<u32> {
         let (link, mtu) = (self.existing_link(name)?, LinkAttribute::Mtu(mtu));
@@ -119,13 +195,16 @@ impl Netlink {
         let present = self.addresses()?.into_iter().filter(|(link, _)| *link == index);
         let present = BTreeSet::from_iter(present.map(|(_, address)| address));
         for address in present.iter().filter(|address| !addresses.contains(address)) {
-            let result = self.execute(DelAddress(address_message(index, *address)), PLAIN);
-            ignore_absent(result).describe(&what)?;
+            self.delete_address(index, *address).describe(&what)?;
         }
         for address in addresses.iter().filter(|address| !present.contains(address)) {
             self.execute(NewAddress(address_message(index, *address)), REPLACE).describe(&what)?;
         }
         Ok(index)
+    }
+
+    pub(super) fn delete_address(&self, index: u32, address: Ipv4Net) -> io::Result<()> {
+        ignore_absent(self.execute(DelAddress(address_message(index, address)), PLAIN))
     }
 
     /// Returns all IPv4 addresses, each with the index of its link.

@@ -8,6 +8,7 @@ pub(crate) mod links;
 pub(crate) mod namespace;
 mod netlink;
 pub(crate) mod nft;
+pub(crate) mod passages;
 pub(crate) mod ping;
 pub(crate) mod probe;
 mod reset;

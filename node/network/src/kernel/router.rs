@@ -14,13 +14,14 @@ use super::{
     conntrack, ignore_absent,
     namespace::{self, within},
     netlink::Netlink,
-    nft,
+    nft, passages,
     reset::reset,
     routes::route,
     sysctl, wireguard,
 };
 use crate::logic::{
     UDP,
+    passages::Entrance,
     router::{
         HOST_SIDE, MAIN_TABLE, ROUTER_SIDE, RouterPlan, RouterSettings, mac_address, tunnel_address,
     },
@@ -110,8 +111,7 @@ pub(crate) fn apply(
         let router = Netlink::route()?;
         let (tunnel, lan) =
             (router.existing_link(TUNNEL)?.index(), router.existing_link(LAN)?.index());
-        let has_same_routes = trusted
-            .is_some_and(|(before, _)| before.remote == plan.remote && before.peers == plan.peers);
+        let has_same_routes = trusted.is_some_and(|(before, _)| plan.has_routes_of(before));
         if !has_same_routes {
             let present = match trusted {
                 Some((before, _)) => before.routing_entries(),
@@ -139,6 +139,25 @@ pub(crate) fn apply(
             end_flows(before, plan)?;
         }
         Ok(RouterRecord { link, generation, has_alias })
+    })
+}
+
+/// Links the ingress router to the router in `namespace`. The routes of both need that link.
+pub(crate) fn connect_entrance(
+    ingress: &File,
+    namespace: &File,
+    settings: &RouterSettings,
+    entrance: Entrance,
+) -> io::Result<()> {
+    passages::connect_entrance(&enter(ingress)?, &enter(namespace)?, namespace, settings, entrance)
+}
+
+/// Sets the parameters of a router's namespace, which its later links inherit, and opens a socket in it.
+fn enter(namespace: &File) -> io::Result<Netlink> {
+    within(namespace, || {
+        PARAMETERS.iter().try_for_each(|(name, value)| sysctl(name, value))?;
+        ignore_absent(sysctl("ipv6/conf/default/disable_ipv6", "1"))?;
+        Netlink::route()
     })
 }
 
@@ -197,14 +216,10 @@ fn connect(
     settings: &RouterSettings,
 ) -> io::Result<u32> {
     let RouterSettings { vxlan_id, mtu, gateways, is_ingress, .. } = settings;
-    let router = within(namespace, || {
-        PARAMETERS.iter().try_for_each(|(name, value)| sysctl(name, value))?;
-        ignore_absent(sysctl("ipv6/conf/default/disable_ipv6", "1"))?;
-        Netlink::route()
-    })?;
+    let router = enter(namespace)?;
 
     let name = link_name(*vxlan_id);
-    provide_veth(host, &name, &router, LAN, namespace)?;
+    host.provide_veth(&name, &router, LAN, namespace)?;
     sysctl(&format!("ipv4/conf/{name}/arp_ignore"), "8")?;
     ignore_absent(sysctl(&format!("ipv6/conf/{name}/disable_ipv6"), "1"))?;
     let link = host.configure(&name, *mtu, &[])?;
@@ -213,7 +228,7 @@ fn connect(
     provide_tunnel(&router, namespace, wireguard, settings)?;
 
     if *is_ingress {
-        provide_veth(host, TO_INGRESS, &router, TO_HOST, namespace)?;
+        host.provide_veth(TO_INGRESS, &router, TO_HOST, namespace)?;
         ignore_absent(sysctl(&format!("ipv6/conf/{TO_INGRESS}/disable_ipv6"), "1"))?;
         sysctl(&format!("ipv4/conf/{TO_INGRESS}/route_localnet"), "1")?;
         host.configure(TO_INGRESS, mtu + TUNNEL_BYTES, &[Ipv4Net::new_assert(HOST_SIDE, 30)])?;
@@ -222,24 +237,11 @@ fn connect(
     } else {
         within(namespace, || PROXY_PARAMETERS.iter().try_for_each(|(name, to)| sysctl(name, to)))?;
     }
-    Ok(link)
-}
 
-fn provide_veth(
-    host: &Netlink,
-    name: &str,
-    router: &Netlink,
-    peer: &str,
-    namespace: &File,
-) -> io::Result<()> {
-    if let (Some(outer), Some(inner)) = (host.link(name)?, router.link(peer)?)
-        && inner.has(&LinkAttribute::Link(outer.index()))
-    {
-        return Ok(());
+    if let Some(way_out) = settings.way_out {
+        passages::connect_way_out(host, &router, namespace, *vxlan_id, way_out)?;
     }
-    host.delete_link(name)?;
-    router.delete_link(peer)?;
-    host.create_veth(name, peer, namespace)
+    Ok(link)
 }
 
 /// Creates or corrects the VXLAN device of a router. The device keeps its UDP socket in the
@@ -303,7 +305,7 @@ fn explain_tunnel(error: io::Error, settings: &RouterSettings) -> io::Error {
 pub(crate) fn remove(namespace: Option<&File>, path: &Path, vxlan_id: u32) -> io::Result<()> {
     if let Some(namespace) = namespace {
         let router = within(namespace, Netlink::route)?;
-        for link in [TUNNEL, TO_HOST, wireguard::LINK] {
+        for link in [TUNNEL, TO_HOST, passages::WAY_OUT, passages::ENTRANCE, wireguard::LINK] {
             router.delete_link(link)?;
         }
     }

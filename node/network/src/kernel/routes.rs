@@ -161,6 +161,24 @@ impl Netlink {
         Ok(entries)
     }
 
+    /// Returns where the default route of a table leads.
+    pub(super) fn default_gateway(&self, wanted_table: u32) -> io::Result<Option<Ipv4Addr>> {
+        let mut request = RouteMessage::default();
+        request.header.address_family = AddressFamily::Inet;
+
+        let mut gateway = None;
+        let result = self.request(GetRoute(request), DUMP, |answer| {
+            if let NewRoute(message) = &answer
+                && let Some(RoutingEntry::Route { table, destination, via }) = route_entry(message)
+                && table == wanted_table
+                && destination == Ipv4Net::default()
+            {
+                gateway = Some(via);
+            }
+        });
+        result.describe("cannot list routes").map(|()| gateway)
+    }
+
     /// Turns the entries `present` into `wanted`.
     pub(super) fn change_entries(
         &self,

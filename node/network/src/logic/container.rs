@@ -15,6 +15,8 @@ use protocol::{
     },
 };
 
+use super::passages::entrance_rank;
+
 /// The address of the engine's resolver in a container.
 pub(crate) const ENGINE_RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
@@ -24,7 +26,7 @@ pub(crate) const ENGINE_MARK: u32 = 0x5357_0000;
 /// The mark of datagrams that answer no client of a published port.
 pub(crate) const OUTGOING_MARK: u32 = 0x5358_0000;
 
-/// The mark of connections whose ingress address is translated. It leads their replies to the ingress router.
+/// The mark of connections whose entry address is translated. It leads their replies to the router of that address.
 pub(crate) const TRANSLATED_MARK: u32 = 0x5359_0000;
 
 /// The place of a task in one overlay network.
@@ -38,6 +40,9 @@ pub struct TaskAddress {
     pub gateway: Ipv4Addr,
     /// The router in each subnet of the network.
     pub gateways: Vec<Ipv4Net>,
+    /// The name of the network.
+    pub network_name: String,
+    is_internal: bool,
 }
 
 impl TaskAddress {
@@ -50,8 +55,40 @@ impl TaskAddress {
             Ipv4Net::new(ipv4(&config.gateway)?, subnet.prefix_len()).ok()
         }));
         let gateway = gateways.iter().find(|gateway| gateway.contains(&address))?.addr();
-        Some(Self { network_id: network.id.clone(), address, gateway, gateways })
+
+        let spec = network.spec.as_ref();
+        let annotations = spec.and_then(|spec| spec.annotations.as_ref());
+        Some(Self {
+            network_id: network.id.clone(),
+            address,
+            gateway,
+            gateways,
+            network_name: annotations.map_or(&network.id, |annotations| &annotations.name).clone(),
+            is_internal: spec.is_some_and(|spec| spec.internal),
+        })
     }
+}
+
+/// The place of a container on the gateway bridge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BridgeAddress {
+    /// The address of the container.
+    pub address: Ipv4Addr,
+    /// The address of the host.
+    pub host: Ipv4Addr,
+}
+
+/// How the engine has connected a container that runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EngineLinks {
+    /// Whether the container has an interface in the ingress network.
+    pub has_ingress: bool,
+    /// Whether the engine knows the router of [`ContainerSetup::main_overlay`] as a way out.
+    pub is_routed_out: bool,
+    /// Its place on the gateway bridge, if it has one.
+    pub bridge: Option<BridgeAddress>,
+    /// The targets of the UDP ports that the engine itself publishes.
+    pub udp_ports: BTreeSet<u16>,
 }
 
 /// The overlay networks of a container.
@@ -59,8 +96,10 @@ impl TaskAddress {
 pub struct ContainerSetup {
     /// All but the ingress network. The router of the first one is the name server.
     pub overlays: Vec<TaskAddress>,
-    /// The ingress network, if the container joins it.
+    /// The address by which the machines know the task in the ingress network, if its ports are reachable.
     pub ingress: Option<TaskAddress>,
+    /// What is known of the container that runs.
+    pub links: EngineLinks,
     /// The targets of the UDP ports in ingress mode.
     pub(crate) udp_ports: BTreeSet<u16>,
 }
@@ -77,6 +116,7 @@ impl ContainerSetup {
                 None => {}
             }
         }
+
         for port in task.endpoint.iter().flat_map(|endpoint| &endpoint.ports) {
             if (port.protocol(), port.publish_mode()) == (Protocol::Udp, PublishMode::Ingress) {
                 setup.udp_ports.extend(u16::try_from(port.target_port));
@@ -85,21 +125,41 @@ impl ContainerSetup {
         setup
     }
 
-    /// All networks, the ingress network last.
-    pub fn addresses(&self) -> impl Iterator<Item = &TaskAddress> {
-        self.overlays.iter().chain(&self.ingress)
+    /// Whether the container needs any router.
+    pub fn has_routers(&self) -> bool {
+        !self.overlays.is_empty() || self.ingress.is_some()
     }
 
-    /// Returns the listener for a port if it has an address in an overlay network, and none has the ingress address.
+    /// Returns the overlay network whose router is the entrance of the container, and its way out unless all are internal.
+    pub fn main_overlay(&self) -> Option<&TaskAddress> {
+        let overlays = self.overlays.iter();
+        overlays.min_by_key(|overlay| entrance_rank(overlay.is_internal, &overlay.network_name))
+    }
+
+    /// Returns the container's own interface in the ingress network. Without other overlay networks, it always needs one.
+    pub(crate) fn ingress_interface(&self) -> Option<&TaskAddress> {
+        self.ingress.as_ref().filter(|_| self.links.has_ingress || self.overlays.is_empty())
+    }
+
+    /// Returns the networks in which the container has an interface.
+    pub(crate) fn interfaces(&self) -> impl Iterator<Item = &TaskAddress> {
+        self.overlays.iter().chain(self.ingress_interface())
+    }
+
+    /// Returns the interface at which the clients of published ports and routes arrive, if there are any.
+    pub(crate) fn entry(&self) -> Option<&TaskAddress> {
+        self.ingress.as_ref()?;
+        self.ingress_interface().or_else(|| self.main_overlay())
+    }
+
+    /// Returns the listener for a port if it has an address in an overlay network, and none has the entry address.
     pub fn hidden_listener(&self, port: u32, listeners: &[SocketAddr]) -> Option<SocketAddr> {
-        let ingress = self.ingress.as_ref()?.address;
+        let entry = self.entry()?.address;
         let on_port = listeners.iter().filter(|listener| u32::from(listener.port()) == port);
         let mut on_port =
             on_port.map(|listener| SocketAddr::new(listener.ip().to_canonical(), listener.port()));
 
-        if on_port
-            .clone()
-            .any(|listener| listener.ip().is_unspecified() || listener.ip() == ingress)
+        if on_port.clone().any(|listener| listener.ip().is_unspecified() || listener.ip() == entry)
         {
             return None;
         }
@@ -107,10 +167,10 @@ impl ContainerSetup {
             .find(|listener| self.overlays.iter().any(|overlay| overlay.address == listener.ip()))
     }
 
-    /// Returns the nftables rules that pass connections for the ingress address to a [`Self::hidden_listener`].
+    /// Returns the nftables rules that pass connections for the entry address to a [`Self::hidden_listener`].
     pub(crate) fn translation_rules(&self, listener: SocketAddr) -> Option<String> {
         let port = listener.port();
-        let packets = format!("ip daddr {} tcp dport {port}", self.ingress.as_ref()?.address);
+        let packets = format!("ip daddr {} tcp dport {port}", self.entry()?.address);
 
         Some(format!(
             "table ip swarm_tcp_{port}
@@ -123,20 +183,14 @@ table ip swarm_tcp_{port} {{
     ))
     }
 
-    /// Returns the UDP ports as ranges. Routing rules know neither port 0 nor port 65535.
-    pub(crate) fn udp_ranges(&self) -> Vec<(u16, u16)> {
-        let ports = Vec::from_iter(self.udp_ports.range(1..u16::MAX).copied());
-        let runs = ports.chunk_by(|port, next| port + 1 == *next);
-        runs.map(|run| (run[0], run[run.len() - 1])).collect()
-    }
-
     /// Returns the nftables rules for flows that the container itself begins from a published UDP
-    /// port, or `None` without such ports. These flows would be routed to the ingress network like
-    /// replies. The rules mark them for the main routing table, and give them the address of the
+    /// port, or `None` if it needs none. These flows would be routed like replies, to a router that has no
+    /// way out. The rules mark them for the main routing table, and give them the address of the
     /// link on which they leave. The first two lines delete any earlier table.
     pub(crate) fn udp_rules(&self) -> Option<String> {
-        let address = self.ingress.as_ref()?.address;
-        if self.udp_ports.is_empty() {
+        let address = self.entry()?.address;
+        let is_entry_way_out = self.links.is_routed_out && self.ingress_interface().is_none();
+        if self.udp_ports.is_empty() || is_entry_way_out {
             return None;
         }
 
@@ -185,6 +239,13 @@ chain back {{
 "
         ))
     }
+}
+
+/// Returns ports as ranges. Routing rules know neither port 0 nor port 65535.
+pub(crate) fn port_ranges(ports: &BTreeSet<u16>) -> Vec<(u16, u16)> {
+    let ports = Vec::from_iter(ports.range(1..u16::MAX).copied());
+    let runs = ports.chunk_by(|port, next| port + 1 == *next);
+    runs.map(|run| (run[0], run[run.len() - 1])).collect()
 }
 
 /// Returns the words after a keyword in all lines of a `resolv.conf`.

@@ -2,12 +2,13 @@
 //! bridges, and precede the rules of the administrator.
 
 /// An accept in our table cannot overrule the policy DROP that engines give iptables' chain `FORWARD`.
-/// The engine has rules for its bridge too, but does not restore them after a flush.
+/// The engine has rules for its bridge too, but does not restore them after a flush. Ours differ from those, or the engine
+/// would delete them with its network, as in `docker network prune`.
 const FORWARD_RULES: [&str; 4] = [
     "-o swarm0 -m conntrack --ctstate DNAT -j ACCEPT",
     "-i swarm0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
-    "-i swarm_gateway ! -o swarm_gateway -j ACCEPT",
-    "-o swarm_gateway -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
+    "-i swarm_gateway ! -o swarm_gateway -m conntrack --ctstate NEW,RELATED,ESTABLISHED -j ACCEPT",
+    "! -i swarm_gateway -o swarm_gateway -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
 ];
 
 /// Whether the chain should have our rules.

@@ -11,7 +11,7 @@ use super::{
     rules::DELETE_TABLE,
 };
 
-/// The bridge of the engine through which containers reach everything outside their overlay networks. The
+/// The bridge through which routers, and some containers, reach everything outside their overlay networks. The
 /// table repeats the engine's rules for it, which do not return after a flush.
 pub const GATEWAY: &str = "swarm_gateway";
 

@@ -8,6 +8,7 @@ pub(crate) mod firewall;
 pub(crate) mod forward;
 pub(crate) mod host;
 pub(crate) mod names;
+pub(crate) mod passages;
 pub(crate) mod router;
 pub(crate) mod rules;
 #[cfg(test)]

@@ -12,6 +12,8 @@ use protocol::{
     swarm::{Overlay, OverlayEndpoint, OverlayPort, OverlaySettings, overlay_endpoint::State},
 };
 
+use super::passages::{Entrance, WayOut};
+
 /// The ends of the link between the host and its ingress router.
 pub(crate) const HOST_SIDE: Ipv4Addr = Ipv4Addr::new(169, 254, 77, 1);
 pub(crate) const ROUTER_SIDE: Ipv4Addr = Ipv4Addr::new(169, 254, 77, 2);
@@ -21,6 +23,10 @@ pub(crate) const MAIN_TABLE: u32 = 254;
 
 /// The table for replies through a peer is this number plus that of the peer.
 const PEER_TABLES: u32 = 1000;
+
+/// The mark of the replies that leave through the entrance, and their routing table.
+pub(crate) const ENTRANCE_MARK: u32 = 2;
+const ENTRANCE_TABLE: u32 = 100;
 
 /// The number of each machine that shares the ingress network, from 1. It marks the connections that arrive
 /// through that machine.
@@ -38,6 +44,8 @@ pub(crate) struct RouterSettings {
     pub(crate) gateways: Vec<Ipv4Net>,
     pub(crate) is_ingress: bool,
     pub(crate) is_encrypted: bool,
+    /// `None` in an internal network, in the ingress network, and until the gateway bridge has an address.
+    pub(crate) way_out: Option<WayOut>,
 }
 
 /// An entry of the routing, neighbour or forwarding tables.
@@ -101,6 +109,12 @@ pub(crate) struct RouterPlan {
     pub(crate) targets: BTreeSet<(Backend, u8)>,
     /// The tasks to which the proxy of this machine may connect, by their proxy address and port.
     pub(crate) proxied: BTreeMap<Backend, Ipv4Addr>,
+    /// The link from the ingress router, while a task needs it.
+    pub(crate) entrance: Option<Entrance>,
+    /// The addresses of the tasks that need it, by their addresses in the ingress network.
+    pub(crate) entering: BTreeMap<Ipv4Addr, Ipv4Addr>,
+    /// The local tasks that the ingress router reaches through another router, each with the address of that router.
+    pub(crate) behind_entrances: BTreeMap<Ipv4Addr, Ipv4Addr>,
 }
 
 /// The address of a machine on the tunnel. It lies in 240.0.0.0/4, which no client and no subnet uses.
@@ -139,7 +153,7 @@ fn hosts(network: &Overlay) -> impl Iterator<Item = u32> {
 }
 
 impl RouterPlan {
-    /// Returns the router of a network on the machine with the address `host`.
+    /// Returns the router of a network on the machine with the address `host`, as yet without its passages.
     pub(crate) fn new(network: &Overlay, host: u32, numbers: &PeerNumbers) -> Option<Self> {
         let given = network.settings.as_ref()?;
         let settings = RouterSettings {
@@ -150,6 +164,7 @@ impl RouterPlan {
             gateways: gateways(given),
             is_ingress: given.ingress,
             is_encrypted: given.encrypted,
+            way_out: None,
         };
         let number = |peer| numbers.get(&peer).copied().filter(|_| given.ingress).unwrap_or(0);
         let peers = hosts(network).filter(|peer| *peer != host);
@@ -163,6 +178,9 @@ impl RouterPlan {
             pools: BTreeMap::new(),
             targets: BTreeSet::new(),
             proxied: BTreeMap::new(),
+            entrance: None,
+            entering: BTreeMap::new(),
+            behind_entrances: BTreeMap::new(),
         };
 
         for endpoint in network.endpoints.values() {
@@ -264,7 +282,27 @@ impl RouterPlan {
             entries.insert(RoutingEntry::Rule { mark: 0, table: MAIN_TABLE });
             entries.insert(default(MAIN_TABLE, HOST_SIDE));
         }
+
+        if let Some(way_out) = self.settings.way_out {
+            entries.insert(default(MAIN_TABLE, way_out.host));
+        }
+        if let Some(entrance) = self.entrance {
+            entries.insert(default(ENTRANCE_TABLE, entrance.ingress_side));
+            entries.insert(RoutingEntry::Rule { mark: ENTRANCE_MARK, table: ENTRANCE_TABLE });
+        }
+        for (task, router) in &self.behind_entrances {
+            let destination = (*task).into();
+            entries.insert(RoutingEntry::Route { table: MAIN_TABLE, destination, via: *router });
+        }
         entries
+    }
+
+    /// Whether a plan with the same settings has the same [`Self::routing_entries`].
+    pub(crate) fn has_routes_of(&self, other: &Self) -> bool {
+        self.remote == other.remote
+            && self.peers == other.peers
+            && self.entrance == other.entrance
+            && self.behind_entrances == other.behind_entrances
     }
 
     /// Returns the tasks whose flows must find another task after the change from `before`, each with

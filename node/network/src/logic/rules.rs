@@ -9,7 +9,9 @@ use std::{
     net::Ipv4Addr,
 };
 
-use super::router::{Backend, Frontend, RouterPlan, mac_address};
+use ipnet::Ipv4Net;
+
+use super::router::{Backend, ENTRANCE_MARK, Frontend, RouterPlan, mac_address};
 
 /// Removes our table, whether it exists or not.
 pub(crate) const DELETE_TABLE: &str = "table ip swarm\ndelete table ip swarm\n";
@@ -20,28 +22,59 @@ chain refuse { meta l4proto tcp reject with tcp reset; reject; }
 chain sources { type filter hook prerouting priority -300; iifname "lan" ip saddr != @local drop; }
 "#;
 
+/// The mark of the connections that have come through the entrance. Those of local clients have their turn in a pool.
+const ENTERED_MARK: u32 = 0x535a_0000;
+
 // A packet that passes while its pool shrinks may count past the end, and then takes the first task. The rest of a
 // connection that the router has forgotten is refused, so that its client gets a reset instead of hanging.
+//
+// Under Compose, the default gateway of a container is its host. So the router passes on the connections to its own
+// address, except those to the resolver. Only replies come back through the way out, and only replies leave through the entrance.
 const OVERLAY: &str = r#"
 set vips { type ipv4_addr; }
 set hairpin { type ipv4_addr . ipv4_addr; }
 map pools { type ipv4_addr : verdict; }
 map backends { type ipv4_addr . mark : ipv4_addr; }
+map entering { type ipv4_addr : ipv4_addr; }
+map to_host { type ipv4_addr : ipv4_addr; }
 chain balance {
   type nat hook prerouting priority -100;
+  iifname "in" ct mark set $entered dnat to ip daddr map @entering
   iifname != "lan" accept
+  meta l4proto { 6, 17 } th dport != 53 dnat to ip daddr map @to_host
   ip daddr vmap @pools
   dnat to ip daddr . ct mark map @backends
   ct mark set 0 dnat to ip daddr . ct mark map @backends
 }
-chain pass {
-  type filter hook forward priority 0;
-  ip daddr @vips goto refuse
-  iifname "lan" ct state new tcp flags & syn == 0 goto refuse
-  iifname "vx" oifname "vx" drop
+chain leave {
+  ct state invalid drop
+  tcp flags syn tcp option maxseg size set rt mtu
+  accept
 }
+chain from_task {
+  ct state new tcp flags & syn == 0 goto refuse
+  oifname "out" goto leave
+  ct mark $entered accept
+  oifname != "in" ip daddr != 240.0.0.0/4 accept
+}
+chain pass {
+  type filter hook forward priority 0; policy drop;
+  ip daddr @vips goto refuse
+  iifname "lan" goto from_task
+  oifname != "lan" drop
+  iifname "vx" accept
+  iifname "in" ct status dnat accept
+  iifname "out" ct direction reply accept
+}
+chain own { type filter hook input priority 0; iifname { "in", "out" } drop; }
+chain replies { type filter hook prerouting priority -150; ct mark $entered iifname "lan" meta mark set $entrance; }
+chain errors { type route hook output priority -150; ct mark $entered meta mark set $entrance; }
 chain probes { type filter hook output priority -300; meta mark != 0 notrack; }
-chain back { type nat hook postrouting priority 100; ip saddr . ip daddr @hairpin masquerade; }
+chain back {
+  type nat hook postrouting priority 100;
+  oifname "out" masquerade
+  ip saddr . ip daddr @hairpin masquerade
+}
 "#;
 
 // The mark of a connection from another machine leads its replies back. The zone keeps connections apart that
@@ -60,7 +93,7 @@ chain assign_zone {
 chain origin {
   type filter hook prerouting priority -150;
   iifname "vx" ct state new ct mark set ether saddr map @marks
-  iifname "lan" ct direction reply ct status & dnat == 0 meta mark set ct mark
+  iifname != "vx" iifname != "host" ct direction reply ct status & dnat == 0 meta mark set ct mark
 }
 chain balance {
   type nat hook prerouting priority -100;
@@ -96,6 +129,8 @@ enum Element {
     VirtualIp(Ipv4Addr),
     Target(Backend, u8),
     Proxied(Backend, Ipv4Addr),
+    Entering { ingress: Ipv4Addr, task: Ipv4Addr },
+    ToHost { gateway: Ipv4Addr, host: Ipv4Addr },
     Zone(Ipv4Addr, u32),
     Mark(Ipv4Addr, u32),
     Pool(Frontend),
@@ -115,6 +150,12 @@ impl Element {
             }
             Self::Proxied((called, port), address) => {
                 ("proxied", format!("{called} . {port}"), Some(address.to_string()))
+            }
+            Self::Entering { ingress, task } => {
+                ("entering", ingress.to_string(), Some(task.to_string()))
+            }
+            Self::ToHost { gateway, host } => {
+                ("to_host", gateway.to_string(), Some(host.to_string()))
             }
             Self::Zone(peer, number) => ("zones", mac(peer), Some(number.to_string())),
             Self::Mark(peer, number) => ("marks", mac(peer), Some(number.to_string())),
@@ -165,6 +206,14 @@ fn elements(plan: &RouterPlan, other: Option<&RouterPlan>) -> BTreeSet<Element> 
         }
     } else {
         elements.extend(plan.local.iter().copied().map(Element::Hairpin));
+        for (&ingress, &task) in &plan.entering {
+            elements.push(Element::Entering { ingress, task });
+        }
+        if let Some(way_out) = plan.settings.way_out {
+            let gateways = plan.settings.gateways.iter().map(Ipv4Net::addr);
+            elements
+                .extend(gateways.map(|gateway| Element::ToHost { gateway, host: way_out.host }));
+        }
     }
 
     for (frontend, pool) in &plan.pools {
@@ -193,7 +242,8 @@ pub(crate) fn router_rules(before: Option<&RouterPlan>, plan: &RouterPlan) -> St
     let mut text = String::new();
     if before.is_none() {
         let chains = if plan.settings.is_ingress { INGRESS } else { OVERLAY };
-        let _ = writeln!(text, "{DELETE_TABLE}table ip swarm {{{COMMON}{chains}}}");
+        let marks = format!("define entered = {ENTERED_MARK}\ndefine entrance = {ENTRANCE_MARK}");
+        let _ = writeln!(text, "{DELETE_TABLE}table ip swarm {{\n{marks}{COMMON}{chains}}}");
     }
 
     let size = |plan: Option<&RouterPlan>, frontend| {

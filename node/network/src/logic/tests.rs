@@ -17,7 +17,7 @@ use protocol::{
 };
 
 use super::{
-    container::{ContainerSetup, resolv_conf},
+    container::{port_ranges, resolv_conf},
     encryption::WireguardPlan,
     host::HostPlan,
     names::{Answer, Forwarding, Names, Question},
@@ -27,16 +27,16 @@ use super::{
     rules::router_rules,
 };
 
-const HERE: u32 = 0xc000_0201;
-const THERE: u32 = 0xc000_0202;
+pub(super) const HERE: u32 = 0xc000_0201;
+pub(super) const THERE: u32 = 0xc000_0202;
 
 /// An address in the network with this number.
-fn ip(network: u8, last: u8) -> Ipv4Addr {
+pub(super) fn ip(network: u8, last: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 0, network, last)
 }
 
 /// A network with the service `web`, and tasks of it: the end of their address, their machine and their state.
-fn network(number: u8, tasks: &[(u8, u32, State)]) -> Overlay {
+pub(super) fn network(number: u8, tasks: &[(u8, u32, State)]) -> Overlay {
     let ingress = number == 0;
     let endpoint = |(last, host, state): &(u8, u32, State)| OverlayEndpoint {
         is_fallback: false,
@@ -73,7 +73,7 @@ fn network(number: u8, tasks: &[(u8, u32, State)]) -> Overlay {
     }
 }
 
-fn plan(network: &Overlay) -> RouterPlan {
+pub(super) fn plan(network: &Overlay) -> RouterPlan {
     RouterPlan::new(network, HERE, &peer_numbers(&PeerNumbers::new(), Some(network))).unwrap()
 }
 
@@ -209,8 +209,7 @@ fn resolv_conf_has_the_settings_of_the_spec_or_of_the_host() {
 #[test]
 fn neighbouring_udp_ports_share_a_rule() {
     let udp_ports = [0, 53, u16::MAX].into_iter().chain(10_000..=20_000).collect();
-    let setup = ContainerSetup { udp_ports, ..ContainerSetup::default() };
-    assert_eq!(setup.udp_ranges(), [(53, 53), (10_000, 20_000)]);
+    assert_eq!(port_ranges(&udp_ports), [(53, 53), (10_000, 20_000)]);
 }
 
 proptest! {

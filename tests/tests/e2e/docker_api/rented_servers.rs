@@ -162,9 +162,9 @@ fn subnets_avoid_those_of_the_servers(hosts: &Hosts) {
     assert_eq!(overlays, "10.0.1.0/24\n10.0.3.0/24");
 
     // The manager has the default subnet. `start` gave the worker a `--gateway-subnet`.
-    let show_gateway = format!("{show_subnets} swarm_gateway");
-    assert_eq!(hosts.engines[MANAGER].docker(&show_gateway), "172.16.240.0/20");
-    assert_eq!(hosts.engines[WORKER].docker(&show_gateway), "10.99.0.0/24");
+    let gateway_route = |host| hosts.network.run(host, "ip route show dev swarm_gateway");
+    assert_has(&gateway_route(MANAGER), "172.16.240.0/20 ");
+    assert_has(&gateway_route(WORKER), "10.99.0.0/24 ");
 }
 
 fn container_has_the_address_and_files_that_docker_gives(hosts: &Hosts, web: &WebServer) {

@@ -82,8 +82,7 @@ fn drift_is_repaired(hosts: &Hosts) {
 fn unhealthy_task_leaves_its_pools_before_it_stops(hosts: &Hosts) {
     let web = hosts.containers("app_web");
     let (host, name) = &web[0];
-    let (address, ingress) =
-        (hosts.address(&web[0], "ingress"), hosts.network.routers(2).remove(0));
+    let (address, ingress) = (hosts.ingress_address(&web[0]), hosts.network.routers(2).remove(0));
     let pools =
         || hosts.network.run(2, &format!("ip netns exec {ingress} nft list map ip swarm backends"));
     let is_served = || pools().contains(&format!(": {address} . "));

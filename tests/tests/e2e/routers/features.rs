@@ -95,7 +95,7 @@ fn networks_are_isolated(hosts: &Hosts) {
         (outside.expect("a free port"), format!("{}:7000", hosts.network.host(CLIENT)));
     let reaches = |from, to: String| within(&hosts.namespace(from), || is_reachable(&to));
     assert!(!reaches(&web[0], hosts.address(&db[0], "app_back") + ":80"));
-    assert!(!reaches(&web[0], hosts.address(&web[1], "ingress") + ":80"));
+    assert!(!reaches(&web[0], hosts.ingress_address(&web[1]) + ":80"));
     assert!(!reaches(&db[0], address.clone()), "its only network is internal");
     eventually("a way out", || {
         reaches(&web[0], address.clone()).then_some(()).ok_or(String::new())

@@ -5,6 +5,7 @@ mod faults;
 mod features;
 pub(crate) mod https;
 mod one_machine;
+mod passages;
 mod project;
 mod wildcards;
 mod without_manager;
@@ -110,6 +111,13 @@ impl Hosts {
         let container = self.engines[*host].inspect(name);
         let address = &container["NetworkSettings"]["Networks"][network]["IPAddress"];
         address.as_str().expect("it has joined").to_owned()
+    }
+
+    /// The address by which the machines know a container in the ingress network.
+    fn ingress_address(&self, (host, name): &(usize, String)) -> String {
+        let container = self.engines[*host].inspect(name);
+        let address = &container["Config"]["Labels"]["swarm.ingress.addr"];
+        address.as_str().expect("it has a port").to_owned()
     }
 }
 

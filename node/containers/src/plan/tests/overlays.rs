@@ -23,10 +23,15 @@ fn routed(
     networks: Vec<wire::NetworkAttachment>,
     endpoint: Option<wire::Endpoint>,
 ) -> ContainerPlan {
-    let link = RouterLink { name: "sw1".into(), identity: "r".into(), mtu: 1400 };
-    let overlays = networks.iter().flat_map(|it| &it.network).filter(|it| it.is_overlay());
-    let routers = overlays.map(|network| (network.id.clone(), link.clone())).collect();
     let task = wire::Task { networks, endpoint, ..task(plain()) };
+    let link = |network: &wire::Network| RouterLink {
+        name: "sw1".into(),
+        identity: "r".into(),
+        mtu: 1400,
+        is_indirect: network.is_ingress() && has_overlays(&task),
+    };
+    let overlays = task.networks.iter().flat_map(|it| &it.network).filter(|it| it.is_overlay());
+    let routers = overlays.map(|network| (network.id.clone(), link(network))).collect();
     container_plan(&task, &node(), *API_DEFAULT_VERSION, &routers).unwrap()
 }
 
@@ -41,13 +46,14 @@ fn container_joins_its_routers_with_the_addresses_of_the_cluster() {
     assert_eq!(body["NetworkingConfig"]["EndpointsConfig"], endpoint, "without aliases");
     assert_eq!(body["HostConfig"]["Dns"], json!(["10.0.1.1"]));
     assert_eq!(body["Labels"][INGRESS_LABEL], "10.0.0.7");
-    assert_eq!(Vec::from_iter(plan.further_endpoints.keys()), ["ingress", GATEWAY]);
+    assert!(!plan.further_endpoints.contains_key("ingress"));
+    assert_eq!(networks[0]["Internal"], false);
     assert_eq!(networks[0]["Options"], json!({ "parent": "sw1", "macvlan_mode": "private" }));
     let subnet =
         json!([{ "Subnet": "10.0.1.0/24", "IPRange": "10.0.1.1/32", "Gateway": "10.0.1.1" }]);
     assert_eq!(networks[0]["IPAM"]["Config"], subnet);
-    assert_eq!(networks[2]["Options"]["com.docker.network.bridge.enable_icc"], "false");
-    assert_eq!(networks[2]["Options"]["com.docker.network.driver.mtu"], "1450");
+    assert_eq!(networks[1]["Options"]["com.docker.network.bridge.enable_icc"], "false");
+    assert_eq!(networks[1]["Options"]["com.docker.network.driver.mtu"], "1450");
 }
 
 #[test]
@@ -61,17 +67,32 @@ fn gateway_is_joined_for_a_way_out_and_for_ports_of_the_host() {
     };
     let port = wire::PortConfig { publish_mode: 1, ..Default::default() };
     let host_port = Some(wire::Endpoint { ports: vec![port], ..Default::default() });
-    for (case, networks, endpoint, expected) in [
-        ("one is open", vec![internal(), open()], None, true),
-        ("only ingress", vec![ingress()], None, true),
-        ("internal", vec![ingress(), internal()], None, false),
-        ("internal with a port of the host", vec![internal()], host_port, true),
-        ("a bridge leads out", vec![open(), local()], None, false),
+    // The last two columns say whether it is joined if the engine knows no router as a way out, and if it does.
+    for (case, networks, endpoint, without, with) in [
+        ("one is open", vec![internal(), open()], None, true, false),
+        ("only ingress", vec![ingress()], None, true, false),
+        ("internal", vec![ingress(), internal()], None, false, false),
+        ("internal with a port of the host", vec![internal()], host_port.clone(), true, true),
+        ("open with a port of the host", vec![open()], host_port.clone(), true, true),
+        ("a bridge leads out", vec![open(), local()], None, false, false),
+        ("a bridge could take the port", vec![open(), local()], host_port, false, true),
     ] {
-        assert_eq!(
-            routed(networks, endpoint).further_endpoints.contains_key(GATEWAY),
-            expected,
-            "{case}"
-        );
+        let plan = routed(networks, endpoint);
+
+        let is_joined = |is_routed_out| {
+            plan.further_endpoints.contains_key(GATEWAY)
+                && plan.gateway_use.is_needed(is_routed_out)
+        };
+        assert_eq!((is_joined(false), is_joined(true)), (without, with), "{case}");
+    }
+}
+
+#[test]
+fn only_the_router_of_an_open_network_is_a_way_out() {
+    let internal = overlay("back", 2, |spec| spec.internal = true);
+    let ingress = overlay("ingress", 0, |spec| spec.ingress = true);
+
+    for network in [internal, ingress] {
+        assert_eq!(routed(vec![network], None).networks[0].internal, Some(true));
     }
 }

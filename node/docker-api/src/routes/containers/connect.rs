@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::{
     SHORT_ID_BYTES,
     attach::{JoiningContainer, attach_if_cluster_network},
-    inspect, join, post,
+    gateway, inspect, join, post,
 };
 use crate::{
     attachments::EndpointRequest,
@@ -41,6 +41,9 @@ pub(crate) async fn connect(call: Call, JsonBody(body): JsonBody) -> Result<()> 
     if is_overlay {
         let address = if is_running { network.address } else { None };
         endpoint = EndpointRequest::new(&network.id, &endpoint, None).endpoint(address);
+    }
+    if is_overlay && is_running {
+        gateway::keep_ports(&call, &container, &network.name).await?;
     }
     // An attachment without a container is soon released. That suits a stopped container in an
     // overlay network, which gets a new attachment at its next start.

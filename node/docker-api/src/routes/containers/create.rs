@@ -6,7 +6,6 @@
 
 use axum::response::Response;
 use http::StatusCode;
-use network::GATEWAY;
 use node_containers::{AttachedNetwork, REQUEST_OPTION};
 use protocol::id::Id;
 use protocol::random::os_random;
@@ -15,7 +14,7 @@ use serde_json::{Map, Value, json};
 use super::{
     BUILT_IN,
     attach::{JoiningContainer, attach_if_cluster_network},
-    discard, join, post, texts,
+    discard, gateway, join, post, texts,
 };
 use crate::{
     attachments::{Attachment, EndpointRequest},
@@ -202,19 +201,21 @@ impl Networking {
         self.attachments.iter().map(|attachment| &attachment.network)
     }
 
-    /// Whether the container needs the gateway bridge to reach the outside: it is only in networks
+    /// Returns the name of the gateway bridge if the container needs it to reach the outside: it is only in networks
     /// of the cluster, and at least one of them asks for the bridge.
-    fn needs_gateway(&self) -> bool {
+    fn needed_gateway(&self) -> Option<String> {
         let is_of_cluster =
             |name: &String| self.cluster_networks().any(|network| network.name == *name);
-        self.endpoints.keys().all(is_of_cluster)
-            && self.cluster_networks().any(|network| network.needs_gateway)
+        if !self.endpoints.keys().all(is_of_cluster) {
+            return None;
+        }
+        self.cluster_networks().find_map(|network| network.gateway.clone())
     }
 
     /// Replaces the networks and name servers in a request, and returns the attachments.
     fn write_into(mut self, body: &mut Value) -> Vec<Attachment> {
-        if self.needs_gateway() {
-            self.endpoints.insert(GATEWAY.to_owned(), json!({}));
+        if let Some(name) = self.needed_gateway() {
+            self.endpoints.insert(name, gateway::endpoint());
         }
 
         let mut host = body["HostConfig"].as_object().cloned().unwrap_or_default();

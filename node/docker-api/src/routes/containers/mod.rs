@@ -4,6 +4,7 @@
 mod attach;
 mod connect;
 mod create;
+mod gateway;
 mod start;
 
 use http::Method;
@@ -40,6 +41,12 @@ async fn post(call: &Call, target: &str, body: &Value) -> Result<Value> {
 async fn join(call: &Call, container: &Value, network: &str, endpoint: Value) -> Result<Value> {
     let body = json!({ "Container": container, "EndpointConfig": endpoint });
     post(call, &format!("/networks/{}/connect", escaped(network)), &body).await
+}
+
+/// Has the engine disconnect a stopped container from a network.
+async fn leave(call: &Call, container: &Value, network: &str) -> Result<Value> {
+    let target = format!("/networks/{}/disconnect", escaped(network));
+    post(call, &target, &json!({ "Container": container })).await
 }
 
 /// Returns what the engine knows of the container with this name or ID.

@@ -3,18 +3,16 @@
 use std::panic::resume_unwind;
 
 use axum::{extract::Request, response::Response};
-use network::GATEWAY;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::runtime::Handle;
 
 use super::{
     attach::{JoiningContainer, attach_if_cluster_network},
-    discard, inspect, join, post,
+    discard, gateway, inspect, join, leave,
 };
 use crate::{
     attachments::{Attachment, EndpointRequest, await_release},
     call::Call,
-    engine::escaped,
     error::{Error, Result},
     json::{endpoints, text},
     routes::pass_on,
@@ -69,13 +67,7 @@ async fn attach_stopped(call: &Call, container: &Value) -> Result<Vec<Attachment
                 attachments.push(attach_endpoint(call, container, network, request).await?);
             }
         }
-    }
-
-    // The gateway bridge may have been created again since the last run, and the old endpoint would
-    // name a network that is gone.
-    let has_gateway = endpoints(container).any(|(network, _)| network == GATEWAY);
-    if has_gateway && container["State"]["Status"] == "exited" {
-        replace_endpoint(call, id, GATEWAY, json!({})).await?;
+        gateway::renew(call, container).await?;
     }
     Ok(attachments)
 }
@@ -116,7 +108,6 @@ async fn replace_endpoint(
     network: &str,
     endpoint: Value,
 ) -> Result<Value> {
-    let target = format!("/networks/{}/disconnect", escaped(network));
-    post(call, &target, &json!({ "Container": container })).await?;
+    leave(call, container, network).await?;
     join(call, container, network, endpoint).await
 }
