@@ -81,6 +81,19 @@ fn compare_traffic(hosts: &Hosts) {
             address,
         )
     });
+    compare_paths("virtual IP", "Docker's overlay", &paths);
+
+    // Docker's container reaches the outside through a bridge. Each path leads to the machine of the other side's server.
+    let paths = [(1, 4), (3, 2)].map(|(client, outside)| {
+        let name = hosts.container(client, "client").expect("it runs");
+        let address = hosts.network.host(outside).parse().expect("an address");
+        TrafficPath::open(hosts.namespace(client, &name), &hosts.network.file(outside), address)
+    });
+    compare_paths("way out", "Docker's bridge", &paths);
+}
+
+/// Measures our path and Docker's, which have these names.
+fn compare_paths(our_name: &str, their_name: &str, paths: &[TrafficPath; 2]) {
     let rounds = Vec::from_iter((0..ROUNDS).map(|_| paths.each_ref().map(TrafficPath::measure)));
     for (index, what) in ["throughput in Gbit/s", "round trips per millisecond"].iter().enumerate()
     {
@@ -88,7 +101,7 @@ fn compare_traffic(hosts: &Hosts) {
             [0, 1].map(|path| median(rounds.iter().map(|it| it[path][index]).collect()));
         let ratio =
             median(rounds.iter().map(|[ours, theirs]| ours[index] / theirs[index]).collect());
-        println!("{what}: virtual IP {ours:.1}, Docker's overlay {theirs:.1}, ratio {ratio:.2}");
+        println!("{what}: {our_name} {ours:.1}, {their_name} {theirs:.1}, ratio {ratio:.2}");
     }
 }
 

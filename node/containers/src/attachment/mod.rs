@@ -31,7 +31,7 @@ use super::{
     engine::events::EventSubscription,
     engine::{Engine, EngineError},
     networks::overlay::TaskOverlays,
-    plan::{FIRST_GATEWAY, GatewayUse, container_networks, network_names},
+    plan::{GATEWAY_SORTED_FIRST, GatewayUse, container_networks, network_names},
     read,
 };
 
@@ -133,8 +133,8 @@ impl AttachmentController {
         let mut names = network_names(&task, has_ingress);
         let setup = ContainerSetup::of(&task);
         let mut held = names.clone();
-        if setup.has_routers() && GatewayUse::of(&task).is_needed(false) {
-            held.extend([GATEWAY, FIRST_GATEWAY].map(str::to_owned));
+        if setup.has_routers() && GatewayUse::of(&task).is_needed_without_router() {
+            held.extend([GATEWAY, GATEWAY_SORTED_FIRST].map(str::to_owned));
         }
         node.networks.hold(&task.id, held);
 

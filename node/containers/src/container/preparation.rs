@@ -86,6 +86,10 @@ impl TaskContainer {
         let NodeEngine { config, engine, networks, .. } = &*self.node;
 
         let project = &self.task.facts().project;
+        if plan.has_mac_address() && self.observation.last.borrow().is_some() {
+            let names = plan.initial_endpoints().map(|(name, _)| name.clone());
+            networks.hold(&self.task.id, names.collect());
+        }
 
         let ensured = match networks.ensure(engine, &config.node_id, project, &plan.networks).await
         {

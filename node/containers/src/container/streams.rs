@@ -55,7 +55,7 @@ impl TaskContainer {
         body.open_stdin = Some(true);
         body.stdin_once = Some(true);
 
-        let info = read(&self.node.engine, |docker| answers::get(docker, "/info")).await?;
+        let info = self.node.engine.startup_info().await?;
         let log = body.host_config.get_or_insert_default().log_config.get_or_insert_default();
         adapt_log(log, answers::text(&info["LoggingDriver"]));
         Ok(())

@@ -11,9 +11,8 @@ use protocol::wire::ContainerSpec;
 use serde_json::Value;
 
 use crate::{
-    engine::answers::{self, text, texts},
+    engine::answers::{text, texts},
     engine::{Engine, EngineError},
-    read,
 };
 
 /// The permission for all users to read a file.
@@ -44,7 +43,7 @@ pub(crate) struct HostOwner {
 
 impl Confinement {
     pub(crate) async fn ask(engine: &Engine) -> Result<Self, EngineError> {
-        let info = read(engine, |docker| answers::get(docker, "/info")).await?;
+        let info = engine.startup_info().await?;
         Ok(Self::new(&info, |path| fs::read_to_string(path).unwrap_or_default()))
     }
 

@@ -14,6 +14,7 @@ use std::{
     fmt,
     path::PathBuf,
     pin::pin,
+    rc::Rc,
     str::FromStr,
     time::Duration,
 };
@@ -21,6 +22,7 @@ use std::{
 use actors_agent::agent::traits::{ExecutorError, StorageError};
 use bollard::{API_DEFAULT_VERSION, ClientVersion, Docker, errors::Error};
 use protocol::address::Address;
+use serde_json::Value;
 use tokio::{sync::Semaphore, time::timeout};
 
 /// How many calls can begin at the same time.
@@ -127,6 +129,14 @@ pub(crate) struct Engine {
     /// The API version of the last client.
     version: Cell<ClientVersion>,
     beginning: Semaphore,
+    startup_info: RefCell<Option<StartupInfo>>,
+}
+
+/// The answer of one process of the engine to `/info`.
+#[derive(Debug)]
+struct StartupInfo {
+    pid: i32,
+    info: Rc<Value>,
 }
 
 impl Engine {
@@ -134,7 +144,13 @@ impl Engine {
     pub(crate) fn new(address: EngineAddress) -> Self {
         let beginning = Semaphore::new(BEGINNING_CALLS_MAX);
         let version = Cell::new(*API_DEFAULT_VERSION);
-        Self { address, client: RefCell::default(), version, beginning }
+        Self {
+            address,
+            client: RefCell::default(),
+            version,
+            beginning,
+            startup_info: RefCell::default(),
+        }
     }
 
     pub(crate) fn address(&self) -> &EngineAddress {
@@ -194,6 +210,7 @@ impl Engine {
         let result = timeout(limit, call).await.unwrap_or_else(|_| Err(self.late(limit)));
         if matches!(result, Err(EngineError::Unreachable { .. })) {
             self.client.take();
+            self.startup_info.take();
         }
         result
     }
@@ -225,6 +242,21 @@ impl Engine {
     /// Returns the highest API version that both sides speak.
     pub(crate) async fn version(&self) -> Result<ClientVersion, EngineError> {
         self.client().await.map(|_| self.version.get())
+    }
+
+    /// Returns `/info` for the settings that change only with a restart of the engine. The engine runs several programs
+    /// for that answer, so each of its processes is asked once. One that this daemon cannot see is asked every time.
+    pub(crate) async fn startup_info(&self) -> Result<Rc<Value>, EngineError> {
+        let pid = settings::engine_pid(&self.address).await;
+        if let Some(known) = &*self.startup_info.borrow()
+            && Some(known.pid) == pid
+        {
+            return Ok(known.info.clone());
+        }
+
+        let info = Rc::new(crate::read(self, |docker| answers::get(docker, "/info")).await?);
+        self.startup_info.replace(pid.map(|pid| StartupInfo { pid, info: info.clone() }));
+        Ok(info)
     }
 
     /// Creates a client whose calls name this version. Only checks that a socket exists.

@@ -1,17 +1,17 @@
 //! Creates the engine's network on the gateway bridge, also again after `docker network prune`. Routers need that network
 //! although no container is in it: the engine then keeps them from its other bridges, and tells firewalld of the bridge.
 
-use std::rc::Rc;
+use std::{future::pending, rc::Rc};
 
 use actors_agent::agent::traits::ExecutorError;
 use bollard::models::{Ipam, IpamConfig, Network};
 use ipnet::Ipv4Net;
-use network::{GATEWAY, engine_range};
+use network::{GATEWAY, NodeNetwork, engine_range};
 
 use super::{EngineNetworks, gateway, list};
 use crate::{
     NodeEngine,
-    engine::{Engine, answers},
+    engine::{Engine, EngineError, answers},
     plan::{BRIDGE_NAME_OPTION, gateway_request},
     read,
 };
@@ -52,8 +52,8 @@ impl EngineNetworks {
         machine.await_ways_out().await.map_err(bridge_error)
     }
 
-    /// Deletes the bridge unless one of the engine's networks needs it. The caller holds the exclusive locks.
-    pub(super) async fn remove_unused_bridge(&self, present: &[Network]) {
+    /// Whether the machine has the bridge, and none of the `present` networks needs it.
+    pub(super) fn has_unused_bridge(&self, present: &[Network]) -> bool {
         let is_on_bridge = |network: &Network| {
             let name = network.options.as_ref().and_then(|options| options.get(BRIDGE_NAME_OPTION));
             name.is_some_and(|name| name == GATEWAY)
@@ -61,11 +61,19 @@ impl EngineNetworks {
         let is_used =
             present.iter().any(|network| is_on_bridge(network) || gateway::is_routed_out(network));
 
-        if let Some(machine) = self.machine.as_ref().filter(|_| !is_used)
+        !is_used && self.machine.as_ref().is_some_and(NodeNetwork::has_bridge)
+    }
+
+    /// The caller holds the exclusive locks.
+    pub(super) async fn remove_unused_bridge(&self, engine: &Engine) -> Result<(), EngineError> {
+        let Some(machine) = &self.machine else { return Ok(()) };
+
+        if self.has_unused_bridge(&list(engine).await?)
             && let Err(error) = machine.remove_bridge().await
         {
             tracing::warn!(%error, "removal of swarm_gateway failed");
         }
+        Ok(())
     }
 }
 
@@ -75,20 +83,20 @@ fn bridge_error(error: std::io::Error) -> ExecutorError {
 
 /// Creates the network of the gateway bridge again whenever the engine has removed it while routers need it.
 pub(crate) async fn keep_gateway(node: Rc<NodeEngine>) {
+    let Some(machine) = &node.network else { return pending().await };
+
     let mut removals = node.events.network_removals();
     loop {
         removals.changed().await.expect("the node has the sender");
-        if let Err(error) = restore_gateway(&node).await {
-            tracing::warn!(%error, "network swarm_gateway not restored");
+        while let Err(error) = restore_gateway(&node, machine.await_smallest_mtu().await).await {
+            tracing::warn!(%error, "network swarm_gateway not restored, retrying");
+            node.await_engine().await;
         }
     }
 }
 
-async fn restore_gateway(node: &NodeEngine) -> Result<(), ExecutorError> {
-    let NodeEngine { config, engine, networks, network, .. } = node;
-    let Some(mtu) = network.as_ref().and_then(|network| network.smallest_mtu()) else {
-        return Ok(());
-    };
+async fn restore_gateway(node: &NodeEngine, mtu: u32) -> Result<(), ExecutorError> {
+    let NodeEngine { config, engine, networks, .. } = node;
 
     let present = list(engine).await?;
     if gateway::find(&present).is_none() && present.iter().any(gateway::is_routed_out) {

@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::{
     engine::answers::items,
     networks::network_step::id_in_cluster,
-    plan::{FIRST_GATEWAY, INTERFACE_SETTINGS_SINCE, NETWORK_LABEL, PREFIX_OPTION, ROUTER_LABEL},
+    plan::{GATEWAY_SORTED_FIRST, INTERFACE_SETTINGS_SINCE, NETWORK_LABEL, ROUTER_LABEL},
 };
 
 /// Returns the engine's network for the gateway bridge.
@@ -31,7 +31,7 @@ pub(crate) fn is_routed_out(network: &Network) -> bool {
 
 /// Whether an engine prefers the gateway bridge with this name to every router. It forwards ports in host mode only then.
 fn outranks_routers(name: &str, version: ClientVersion) -> bool {
-    version >= INTERFACE_SETTINGS_SINCE || name == FIRST_GATEWAY
+    version >= INTERFACE_SETTINGS_SINCE || name == GATEWAY_SORTED_FIRST
 }
 
 /// Adapts requests to an engine and its networks. The gateway bridge gets its name there. While that name would cost
@@ -41,7 +41,7 @@ pub(crate) fn fit_requests(
     present: &[Network],
     version: ClientVersion,
 ) -> Vec<NetworkCreateRequest> {
-    let new_name = if outranks_routers(GATEWAY, version) { GATEWAY } else { FIRST_GATEWAY };
+    let new_name = if outranks_routers(GATEWAY, version) { GATEWAY } else { GATEWAY_SORTED_FIRST };
     let name = find(present).and_then(|gateway| gateway.name.as_deref()).unwrap_or(new_name);
 
     let mut requests = wanted.to_vec();
@@ -89,10 +89,9 @@ pub(crate) fn is_outdated(
     configured: Option<Ipv4Net>,
     version: ClientVersion,
 ) -> bool {
-    // Earlier releases created the bridge without this option, which keeps a container's interface to the bridge
-    // from taking the name `eth0`.
-    let is_of_earlier_release =
-        network.options.as_ref().is_none_or(|options| !options.contains_key(PREFIX_OPTION));
+    // Release 0.6 has reserved no addresses for routers, and has left the bridge to the engine, which deletes it in a prune.
+    let mut configs = network.ipam.iter().flat_map(|ipam| ipam.config.iter().flatten());
+    let is_of_earlier_release = configs.all(|config| config.ip_range.is_none());
     let has_other_subnet =
         configured.is_some_and(|wanted| subnets(network).all(|subnet| subnet != wanted));
     let has_fitting_name = outranks_routers(network.name.as_deref().unwrap_or_default(), version);
@@ -131,7 +130,7 @@ mod tests {
     const OLD_ENGINE: ClientVersion = ClientVersion { major_version: 1, minor_version: 41 };
 
     fn gateway(name: &str) -> Value {
-        json!({ "Name": name, "Labels": { NETWORK_LABEL: GATEWAY }, "Options": { PREFIX_OPTION: "gw" } })
+        json!({ "Name": name, "Labels": { NETWORK_LABEL: GATEWAY }, "IPAM": { "Config": [{ "IPRange": "172.16.240.0/21" }] } })
     }
 
     /// Returns the name of the gateway's network, and whether a new router is a way out.
@@ -147,11 +146,11 @@ mod tests {
     #[test]
     fn router_is_a_way_out_only_if_the_engine_prefers_the_gateway() {
         for (present, version, name, is_way_out) in [
-            (None, OLD_ENGINE, FIRST_GATEWAY, true),
+            (None, OLD_ENGINE, GATEWAY_SORTED_FIRST, true),
             (None, INTERFACE_SETTINGS_SINCE, GATEWAY, true),
             (Some(GATEWAY), OLD_ENGINE, GATEWAY, false),
             (Some(GATEWAY), INTERFACE_SETTINGS_SINCE, GATEWAY, true),
-            (Some(FIRST_GATEWAY), INTERFACE_SETTINGS_SINCE, FIRST_GATEWAY, true),
+            (Some(GATEWAY_SORTED_FIRST), INTERFACE_SETTINGS_SINCE, GATEWAY_SORTED_FIRST, true),
         ] {
             assert_eq!(
                 fitted(present, version),
@@ -167,8 +166,16 @@ mod tests {
             |name, version| is_outdated(&from_value(gateway(name)).unwrap(), None, version);
 
         assert!(is_outdated_on(GATEWAY, OLD_ENGINE));
-        assert!(!is_outdated_on(FIRST_GATEWAY, OLD_ENGINE));
+        assert!(!is_outdated_on(GATEWAY_SORTED_FIRST, OLD_ENGINE));
         assert!(!is_outdated_on(GATEWAY, INTERFACE_SETTINGS_SINCE));
+    }
+
+    #[test]
+    fn gateway_without_a_range_for_the_engine_is_outdated() {
+        let mut of_release_0_6 = gateway(GATEWAY);
+        of_release_0_6["IPAM"] = json!({ "Config": [{ "Subnet": "172.16.240.0/20" }] });
+
+        assert!(is_outdated(&from_value(of_release_0_6).unwrap(), None, INTERFACE_SETTINGS_SINCE));
     }
 
     #[test]

@@ -95,7 +95,8 @@ pub(crate) struct EngineNetworks {
     gateway_subnet: Option<Ipv4Net>,
     /// Whether the log says already that an outdated gateway bridge is in use.
     has_warned: Cell<bool>,
-    /// The networks of each attachment, whose container may have yet to join them.
+    /// The networks that must stay, by the ID of a task: an attachment, whose container may have yet to join them, or
+    /// a task whose container would lose its MAC address in a new network.
     held: RefCell<BTreeMap<String, BTreeSet<String>>>,
 }
 
@@ -110,14 +111,19 @@ impl EngineNetworks {
         }
     }
 
-    /// Keeps the networks of an attachment from being removed, even while no container is in them.
+    /// Keeps the networks of a task from being removed or replaced, even while no container is in them.
     pub(crate) fn hold(&self, task_id: &str, names: BTreeSet<String>) {
         self.held.borrow_mut().insert(task_id.to_owned(), names);
     }
 
-    /// Lets the networks that an attachment has held be removed again.
+    /// Lets the networks that a task has held be removed again.
     pub(crate) fn release(&self, task_id: &str) {
         self.held.borrow_mut().remove(task_id);
+    }
+
+    fn is_held(&self, network: &Network) -> bool {
+        let name = network.name.as_deref().unwrap_or_default();
+        self.held.borrow().values().any(|names| names.contains(name))
     }
 
     /// Locks the engine's networks against the other nodes of this machine until the returned file
@@ -166,7 +172,7 @@ impl EngineNetworks {
         let can_join = |network| network_step(network, &present, node_id) == NetworkStep::Join;
         let is_complete = wanted.iter().all(can_join)
             && self.replaceable_gateway(engine, &wanted, &present, version).await.is_none()
-            && outdated::replaceable_routers(engine, &wanted, &present).await.is_empty();
+            && self.replaceable_routers(engine, &wanted, &present).await.is_empty();
         Ok(is_complete.then(|| EnsuredNetworks::new(shared, &wanted, present)))
     }
 
@@ -190,7 +196,7 @@ impl EngineNetworks {
             present = list(engine).await?;
         }
         let mut wanted = gateway::fit_requests(wanted, &present, version);
-        for id in outdated::replaceable_routers(engine, &wanted, &present).await {
+        for id in self.replaceable_routers(engine, &wanted, &present).await {
             remove(engine, &id).await?;
         }
 
@@ -206,20 +212,20 @@ impl EngineNetworks {
         Ok(EnsuredNetworks::new((exclusive.downgrade(), machine), &wanted, present))
     }
 
-    /// Returns the engine's IDs of the networks that no container uses and no attachment holds. A network
+    /// Returns the engine's IDs of the `present` networks that no container uses and no task holds. A network
     /// counts only if this node has created it, or if its ID in the cluster is in `attached_ids`.
     async fn unused(
         &self,
         engine: &Engine,
         node_id: &str,
         attached_ids: &[&str],
+        mut present: Vec<Network>,
     ) -> Result<Vec<String>, EngineError> {
         let is_ours = |network: &Network| {
             is_created_by(network, node_id)
                 || id_in_cluster(network).is_some_and(|id| attached_ids.contains(&id))
         };
 
-        let mut present = list(engine).await?;
         // The gateway bridge comes last, because it stays for the routers that stay.
         present.sort_by_key(|network| network.name.as_deref().is_some_and(is_gateway));
 
@@ -227,8 +233,8 @@ impl EngineNetworks {
         let mut has_way_out = false;
         for network in present {
             let name = network.name.as_deref().unwrap_or_default();
-            let is_held = self.held.borrow().values().any(|names| names.contains(name));
-            let is_kept = !is_ours(&network) || is_held || (has_way_out && is_gateway(name));
+            let is_kept =
+                !is_ours(&network) || self.is_held(&network) || (has_way_out && is_gateway(name));
 
             if is_kept || has_users(engine, &network).await? {
                 has_way_out |= gateway::is_routed_out(&network);
@@ -249,19 +255,20 @@ impl EngineNetworks {
         attached_ids: &[&str],
     ) -> Result<(), EngineError> {
         // The first check takes no lock, because the lock would hold up the creation of containers.
-        if self.unused(engine, node_id, attached_ids).await?.is_empty() {
+        let present = list(engine).await?;
+        if !self.has_unused_bridge(&present)
+            && self.unused(engine, node_id, attached_ids, present).await?.is_empty()
+        {
             return Ok(());
         }
+
         let _exclusive = (self.lock.write().await, self.lock_machine(true).await);
-        for id in self.unused(engine, node_id, attached_ids).await? {
+        for id in self.unused(engine, node_id, attached_ids, list(engine).await?).await? {
             // If the engine refuses, the next removal of a container tries again.
             remove(engine, &id).await?;
         }
 
-        if self.machine.is_some() {
-            self.remove_unused_bridge(&list(engine).await?).await;
-        }
-        Ok(())
+        self.remove_unused_bridge(engine).await
     }
 }
 
@@ -434,8 +441,11 @@ async fn list(engine: &Engine) -> Result<Vec<Network>, EngineError> {
 /// network is joined, replaced or removed are read.
 fn network(listed: &Value) -> Network {
     let text = |value: &Value| value.as_str().map(str::to_owned);
-    let subnets = items(&listed["IPAM"]["Config"])
-        .map(|config| IpamConfig { subnet: text(&config["Subnet"]), ..IpamConfig::default() });
+    let subnets = items(&listed["IPAM"]["Config"]).map(|config| IpamConfig {
+        subnet: text(&config["Subnet"]),
+        ip_range: text(&config["IPRange"]),
+        ..IpamConfig::default()
+    });
     Network {
         id: text(&listed["Id"]),
         name: text(&listed["Name"]),

@@ -45,21 +45,23 @@ impl EngineNetworks {
         }
         Some(gateway)
     }
-}
 
-/// Returns the IDs of the unused networks whose routers should be ways out, but which the engine has as `internal`.
-pub(super) async fn replaceable_routers(
-    engine: &Engine,
-    wanted: &[NetworkCreateRequest],
-    present: &[Network],
-) -> Vec<String> {
-    let mut ids = Vec::new();
-    for network in present.iter().filter(|network| lacks_way_out(network, wanted)) {
-        if is_idle(engine, network).await {
-            ids.extend(network.id.clone());
+    /// Returns the IDs of the unused networks whose routers should be ways out, but which the engine has as `internal`. A
+    /// held network stays, because a stopped container may be unable to join a new one.
+    pub(super) async fn replaceable_routers(
+        &self,
+        engine: &Engine,
+        wanted: &[NetworkCreateRequest],
+        present: &[Network],
+    ) -> Vec<String> {
+        let mut ids = Vec::new();
+        for network in present.iter().filter(|network| lacks_way_out(network, wanted)) {
+            if !self.is_held(network) && is_idle(engine, network).await {
+                ids.extend(network.id.clone());
+            }
         }
+        ids
     }
-    ids
 }
 
 fn lacks_way_out(network: &Network, wanted: &[NetworkCreateRequest]) -> bool {

@@ -43,10 +43,13 @@ impl ObservedEndpoint {
     pub(crate) fn is_current(&self, wanted: &EndpointSettings, network_id: &str) -> bool {
         let address = wanted.ipam_config.as_ref().and_then(|config| config.ipv4_address.as_deref());
         let mut aliases = wanted.aliases.iter().flatten();
+        // Older engines lose a MAC address in a new connection, which matters more than the priority.
+        let has_priority = self.gateway_priority == wanted.gw_priority.unwrap_or_default()
+            || wanted.mac_address.is_some();
 
         (self.network_id.is_empty() || self.network_id == network_id)
             && self.requested_address == address.unwrap_or_default()
-            && self.gateway_priority == wanted.gw_priority.unwrap_or_default()
+            && has_priority
             && aliases.all(|alias| self.aliases.contains(alias))
     }
 }
@@ -83,8 +86,9 @@ impl ObservedEndpoints {
         let udp_ports = published.iter().filter(|port| port.protocol() == Protocol::Udp);
         let ingress = setup.ingress.as_ref();
         EngineLinks {
-            has_ingress: ingress.is_some_and(|ingress| self.0.contains_key(&ingress.network_name)),
-            is_routed_out: setup.main_overlay().is_some_and(|main| self.is_routed_out_by(main)),
+            has_ingress_interface: ingress
+                .is_some_and(|ingress| self.0.contains_key(&ingress.network_name)),
+            is_main_way_out: setup.main_overlay().is_some_and(|main| self.is_routed_out_by(main)),
             bridge,
             udp_ports: udp_ports.filter_map(|port| port.target_port.try_into().ok()).collect(),
         }

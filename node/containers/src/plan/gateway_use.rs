@@ -7,14 +7,18 @@ use super::ports::port_bindings;
 
 /// The name of the gateway bridge's network on engines before version 28. They forward ports in host mode only to the
 /// network whose name sorts first, and no name of a user begins with a dot.
-pub(crate) const FIRST_GATEWAY: &str = ".swarm_gateway";
+pub(crate) const GATEWAY_SORTED_FIRST: &str = ".swarm_gateway";
 
 /// The `GwPriority` of the gateway bridge, which has the same effect on later engines.
 pub const GATEWAY_PRIORITY: i64 = 2;
 
+/// The same for the other bridges of the cluster, and for those of the engine's users. Routers have 0.
+pub(super) const CLUSTER_BRIDGE_PRIORITY: i64 = 1;
+pub(super) const EXTERNAL_PRIORITY: i64 = -1;
+
 /// Whether a network of the engine is the gateway bridge.
 pub fn is_gateway(name: &str) -> bool {
-    name == GATEWAY || name == FIRST_GATEWAY
+    name == GATEWAY || name == GATEWAY_SORTED_FIRST
 }
 
 /// What a container with routers could need the gateway bridge for.
@@ -40,7 +44,11 @@ impl GatewayUse {
 
     /// Whether the container joins the bridge. `is_routed_out` says that the engine knows one of its routers as a way out.
     pub(crate) fn is_needed(self, is_routed_out: bool) -> bool {
-        if is_routed_out { self.has_host_ports } else { self.lacks_other_way }
+        if is_routed_out { self.has_host_ports } else { self.is_needed_without_router() }
+    }
+
+    pub(crate) fn is_needed_without_router(self) -> bool {
+        self.lacks_other_way
     }
 }
 

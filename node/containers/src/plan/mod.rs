@@ -51,21 +51,21 @@ use self::{
     security::security_options,
 };
 
-pub(super) use self::{
-    gateway_use::{FIRST_GATEWAY, GatewayUse},
-    networks::{
-        Routers, container_networks, has_overlays, joins_host, network_name, network_names,
-    },
-    options::device_mapping,
-    overlays::{BRIDGE_NAME_OPTION, INGRESS_LABEL, PREFIX_OPTION, gateway_request},
-    payloads::payload_mounts,
-    resources::resources,
-    unsupported_container::UnsupportedContainer,
-};
 pub use self::{
     gateway_use::{GATEWAY_PRIORITY, is_gateway},
     mounts::tmpfs_flags,
     overlays::ROUTER_LABEL,
+};
+pub(super) use self::{
+    gateway_use::{GATEWAY_SORTED_FIRST, GatewayUse},
+    networks::{
+        Routers, container_networks, has_overlays, joins_host, network_name, network_names,
+    },
+    options::device_mapping,
+    overlays::{BRIDGE_NAME_OPTION, INGRESS_LABEL, gateway_request},
+    payloads::payload_mounts,
+    resources::resources,
+    unsupported_container::UnsupportedContainer,
 };
 
 /// The label with the ID of the node that runs a container or has created a network.

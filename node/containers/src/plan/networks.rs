@@ -13,7 +13,9 @@ use protocol::wire::{self, network_spec::ConfigFrom};
 
 use super::{
     NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, UnsupportedContainer, compose, flag,
-    gateway_use::{GATEWAY_PRIORITY, GatewayUse, is_open},
+    gateway_use::{
+        CLUSTER_BRIDGE_PRIORITY, EXTERNAL_PRIORITY, GATEWAY_PRIORITY, GatewayUse, is_open,
+    },
     list, map,
     overlays::{ROUTER_LABEL, gateway_request, router_request},
     text,
@@ -140,7 +142,7 @@ pub(crate) fn container_networks(
         networks.gateway_use = GatewayUse::of(task);
         let has_open_router =
             others.iter().any(|(_, network)| network.is_overlay() && is_open(network));
-        if has_open_router || networks.gateway_use.is_needed(false) {
+        if has_open_router || networks.gateway_use.is_needed_without_router() {
             networks.created.push(gateway_request(link.mtu, &task.node_id));
             networks.endpoints.insert(GATEWAY.to_owned(), EndpointSettings::default());
         }
@@ -185,9 +187,9 @@ impl ContainerNetworks {
         for (name, endpoint) in &mut self.endpoints {
             endpoint.gw_priority = match name.as_str() {
                 GATEWAY => Some(GATEWAY_PRIORITY),
-                name if self.external.contains(name) => Some(-1),
+                name if self.external.contains(name) => Some(EXTERNAL_PRIORITY),
                 name if is_router(name) => None,
-                _ => Some(1),
+                _ => Some(CLUSTER_BRIDGE_PRIORITY),
             };
         }
     }

@@ -15,7 +15,7 @@ pub const ROUTER_LABEL: &str = "swarm.network.router";
 pub(crate) const INGRESS_LABEL: &str = "swarm.ingress.addr";
 
 /// The option that keeps the interface to the gateway from being `eth0`.
-pub(crate) const PREFIX_OPTION: &str = "com.docker.network.container_iface_prefix";
+const PREFIX_OPTION: &str = "com.docker.network.container_iface_prefix";
 
 /// The option with the name of a bridge in the kernel.
 pub(crate) const BRIDGE_NAME_OPTION: &str = "com.docker.network.bridge.name";

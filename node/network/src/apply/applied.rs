@@ -1,7 +1,7 @@
 //! What a node has applied to its machine. The next change begins with it, so that the state of all services need not
 //! be read and planned again for one endpoint.
 
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use std::{collections::BTreeMap, net::Ipv4Addr, path::Path, sync::Arc};
 
 use protocol::swarm::{NetworkProblem, NetworkUpdate};
 
@@ -38,6 +38,23 @@ impl AppliedNetworks {
     /// The result of a change that has failed as a whole.
     pub(crate) fn with_problems(&self, problems: Vec<NetworkProblem>) -> Self {
         Self { problems, ..self.clone() }
+    }
+
+    /// Returns the addresses on the interfaces of a local task, each with the VXLAN ID of its router.
+    pub(crate) fn interfaces_of(&self, task_id: &str) -> Vec<(u32, Ipv4Addr)> {
+        let mut interfaces = Vec::new();
+        for (id, plan) in self.plans.iter() {
+            let network = self.state.networks.networks.get(id);
+            let Some(endpoint) = network.and_then(|network| network.endpoints.get(task_id)) else {
+                continue;
+            };
+
+            let address = Ipv4Addr::from(endpoint.address);
+            if !plan.behind_entrances.contains_key(&address) {
+                interfaces.push((plan.settings.vxlan_id, address));
+            }
+        }
+        interfaces
     }
 
     /// Whether the machine's file still has this state. Another node of the machine may have replaced it.

@@ -98,7 +98,7 @@ impl MachineNode {
 
         let mut state = before.clone_without_networks();
         state.cluster_id.clone_from(cluster_id);
-        state.passages.get_or_insert_with(|| Passages::after_last_release(&before.networks));
+        state.passages.get_or_insert_with(|| Passages::after_release_0_6(&before.networks));
         let is_of_other_node = before.node_id != *node_id && machine.has_node(&before.node_id);
         match wanted {
             Some(wanted)

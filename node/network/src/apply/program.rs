@@ -57,7 +57,7 @@ impl MachineNode {
         state.peer_numbers = peer_numbers(&before.peer_numbers, ingress);
 
         let passages = state.passages.get_or_insert_default();
-        passages.bridge = read_bridge()?;
+        passages.set_bridge(read_bridge()?);
         passages.renumber(&state.networks);
         let shortages = passages.shortages().into_iter();
         let mut problems = Vec::from_iter(shortages.map(|(id, reason)| problem(id, &reason)));

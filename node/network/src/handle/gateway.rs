@@ -3,19 +3,25 @@
 use std::io;
 
 use ipnet::Ipv4Net;
+use nix::net::if_::if_nametoindex;
 use tokio::time::timeout;
 
 use super::{NodeNetwork, containers::ROUTER_TIMEOUT};
-use crate::{apply::AppliedNetworks, kernel::passages, programmer::blocking};
+use crate::{apply::AppliedNetworks, kernel::passages, logic::host::GATEWAY, programmer::blocking};
 
 impl NodeNetwork {
-    /// Creates the bridge unless it exists. Returns the subnet that it has from an earlier network of the engine.
+    /// Creates the bridge unless it exists. Returns the subnet that it has or had with an earlier network of the engine.
     pub async fn provide_bridge(&self) -> io::Result<Option<Ipv4Net>> {
-        blocking(|| {
-            passages::provide_bridge()?;
-            Ok(passages::read_bridge()?.and_then(|bridge| bridge.subnet()))
-        })
-        .await
+        let provide = || passages::provide_bridge().and_then(|()| passages::read_bridge());
+        let present = blocking(provide).await?.and_then(|bridge| bridge.subnet());
+
+        let applied = self.shared.applied.borrow();
+        Ok(present.or_else(|| applied.state.passages.as_ref()?.last_subnet()))
+    }
+
+    /// Whether the machine has the bridge.
+    pub fn has_bridge(&self) -> bool {
+        if_nametoindex(GATEWAY).is_ok()
     }
 
     /// Deletes the bridge, after the engine has removed its network.
@@ -36,10 +42,16 @@ impl NodeNetwork {
         waited.map(drop).map_err(|_| io::Error::other("the routers are not connected to it yet"))
     }
 
-    /// Returns the smallest MTU of the machine's overlay networks.
-    pub fn smallest_mtu(&self) -> Option<u32> {
-        let applied = self.shared.applied.borrow();
-        let networks = applied.state.networks.networks.values();
-        networks.filter_map(|network| Some(network.settings.as_ref()?.mtu)).min()
+    /// Waits until the machine has overlay networks, and returns their smallest MTU.
+    pub async fn await_smallest_mtu(&self) -> u32 {
+        let mut applied = self.shared.applied.subscribe();
+        loop {
+            let state = applied.borrow_and_update().state.clone();
+            let settings = state.networks.networks.values().flat_map(|network| &network.settings);
+            if let Some(mtu) = settings.map(|settings| settings.mtu).min() {
+                return mtu;
+            }
+            applied.changed().await.expect("the handle has the sender");
+        }
     }
 }

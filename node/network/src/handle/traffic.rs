@@ -1,11 +1,11 @@
 //! Takes a task out of its pools, and waits for the end of its connections.
 
-use std::{net::Ipv4Addr, time::Duration};
+use std::time::Duration;
 
 use actors_agent::agent::traits::WantedNetworks;
 use protocol::{
     stop,
-    swarm::{OverlayEndpoint, overlay_endpoint::State},
+    swarm::{NetworkUpdate, OverlayEndpoint, overlay_endpoint::State},
 };
 use tokio::{
     sync::watch,
@@ -85,19 +85,9 @@ impl NodeNetwork {
     /// Waits for the end of a task's open connections, for `limit` at most. It waits only while another task
     /// serves, because waiting would otherwise lengthen an outage.
     pub async fn drain(&self, task_id: &str, limit: Duration) {
-        let applied = self.shared.applied.subscribe();
-
-        let is_service_down = |applied: &AppliedNetworks| {
-            applied
-                .state
-                .without_withdrawn()
-                .networks
-                .values()
-                .any(|network| has_outage(network, task_id))
-        };
         let mut connections = 0;
         let ended = async {
-            while !is_service_down(&applied.borrow()) {
+            while !self.is_service_down(task_id) {
                 let start = Instant::now();
                 connections = self.connections(task_id).await;
                 if connections == 0 {
@@ -111,16 +101,22 @@ impl NodeNetwork {
         }
     }
 
+    /// Whether the service of a task has no task for new clients, in the kernel or in the leader's next update for it.
+    fn is_service_down(&self, task_id: &str) -> bool {
+        let shows_outage = |networks: &NetworkUpdate| {
+            networks.networks.values().any(|network| has_outage(network, task_id))
+        };
+
+        let is_announced = match &*self.shared.wanted.borrow() {
+            WantedNetworks::Known(wanted) => shows_outage(wanted),
+            WantedNetworks::Unknown | WantedNetworks::Unsupported => false,
+        };
+        is_announced || shows_outage(&self.shared.applied.borrow().state.without_withdrawn())
+    }
+
     /// Counts the open connections to a task. All of them pass the routers of its machine.
     async fn connections(&self, task_id: &str) -> usize {
-        let mut addresses = Vec::new();
-        for network in self.shared.applied.borrow().state.networks.networks.values() {
-            if let Some(settings) = &network.settings
-                && let Some(endpoint) = network.endpoints.get(task_id)
-            {
-                addresses.push((settings.vxlan_id, Ipv4Addr::from(endpoint.address)));
-            }
-        }
+        let addresses = self.shared.applied.borrow().interfaces_of(task_id);
 
         let node = self.shared.node.clone();
         let turn = self.polls.clone().acquire_owned().await;

@@ -1,7 +1,7 @@
 //! The flows that the kernel tracks.
 
 use std::{
-    io,
+    fs, io,
     net::{IpAddr, Ipv4Addr, SocketAddrV4},
 };
 
@@ -20,6 +20,9 @@ use super::{
 
 /// The TCP states `SYN_RECV` and `ESTABLISHED`.
 const OPEN_STATES: [u8; 2] = [2, 3];
+
+/// The number of flows in the namespace of the reader.
+const COUNT_FILE: &str = "/proc/sys/net/netfilter/nf_conntrack_count";
 
 /// A connection, or the datagrams between two ports.
 #[derive(Debug)]
@@ -111,6 +114,12 @@ fn message(inner: ConntrackMessage) -> NetfilterMessage {
 
 /// Returns the flows that `is_wanted` selects.
 pub(crate) fn find(is_wanted: impl Fn(&Flow) -> bool) -> io::Result<Vec<Flow>> {
+    // A dump walks the table of the whole machine, however few flows this namespace has.
+    let is_empty = fs::read_to_string(COUNT_FILE).is_ok_and(|count| count.trim() == "0");
+    if is_empty { Ok(Vec::new()) } else { dump(is_wanted) }
+}
+
+pub(super) fn dump(is_wanted: impl Fn(&Flow) -> bool) -> io::Result<Vec<Flow>> {
     let mut flows = Vec::new();
     let result =
         Netlink::netfilter()?.request(message(ConntrackMessage::Get(vec![])), DUMP, |answer| {

@@ -88,15 +88,15 @@ pub(crate) fn complete(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
             sysctl("ipv4/conf/all/rp_filter", LOOSE_FILTER)?;
             nft::run(&rules)?;
         }
-        redirect_queries(setup)
+        redirect_queries(&netlink, setup)
     })
 }
 
 fn add_routes(netlink: &Netlink, setup: &ContainerSetup) -> io::Result<()> {
-    if let Some(main) = setup.main_overlay().filter(|_| setup.links.is_routed_out) {
+    if let Some(main) = setup.main_overlay().filter(|_| setup.links.is_main_way_out) {
         list_overlay_first(netlink, setup, main)?;
         if let Some(bridge) = setup.links.bridge {
-            keep_bridge_for_replies(netlink, setup, main, bridge)?;
+            move_default_route(netlink, setup, main, bridge)?;
         }
     }
 
@@ -145,8 +145,8 @@ fn list_overlay_first(
 }
 
 /// Moves the default route from the gateway bridge to a router, because programs also find their address by that route.
-/// The engine forwards ports in host mode only to the network to which it has given the default route.
-fn keep_bridge_for_replies(
+/// Replies to the clients of the bridge stay there. The engine forwards ports in host mode only to the network to which it has given the default route.
+fn move_default_route(
     netlink: &Netlink,
     setup: &ContainerSetup,
     main: &TaskAddress,
@@ -155,7 +155,11 @@ fn keep_bridge_for_replies(
     netlink.add(NewRoute(route(BRIDGE_TABLE, Ipv4Net::default(), bridge.host)))?;
     route_replies(netlink, bridge.address, &setup.links.udp_ports, BRIDGE_TABLE)?;
 
-    netlink.add(NewRoute(route(MAIN_TABLE, Ipv4Net::default(), main.gateway)))
+    // A container may have set a default route of its own since an earlier call, as for a VPN.
+    if netlink.default_gateway(MAIN_TABLE)? == Some(bridge.host) {
+        netlink.add(NewRoute(route(MAIN_TABLE, Ipv4Net::default(), main.gateway)))?;
+    }
+    Ok(())
 }
 
 /// Sends the packets from an address by a routing table. A UDP server selects its source address by the route, so it is
@@ -215,16 +219,17 @@ pub(crate) fn translate_port(
 /// Sends the DNS queries of the container in the current namespace to our resolver, which listens
 /// in the router of its first overlay network. Docker's own resolver at 127.0.0.11 does not know
 /// the names of the cluster.
-fn redirect_queries(setup: &ContainerSetup) -> io::Result<()> {
+fn redirect_queries(netlink: &Netlink, setup: &ContainerSetup) -> io::Result<()> {
     let Some(rules) = setup.name_rules() else { return Ok(()) };
 
     // Redirected queries come from 127.0.0.1, and leave only on a link with `route_localnet`. Only
-    // the link to our resolver gets that setting. It is found by its address, because engines name
-    // links differently.
-    for link in nix::ifaddrs::getifaddrs()? {
-        let address = link.address.and_then(|address| Some(address.as_sockaddr_in()?.ip()));
-        if address == Some(setup.overlays[0].address) {
-            sysctl(&format!("ipv4/conf/{}/route_localnet", link.interface_name), "1")?;
+    // the link to our resolver gets that setting, which opens the container's loopback to its neighbours. It is
+    // found by its address, because engines name links differently.
+    for (index, address) in netlink.addresses()? {
+        if is_interface_of(&setup.overlays[0], &address)
+            && let Some(link) = netlink.link_at(index)?
+        {
+            sysctl(&format!("ipv4/conf/{}/route_localnet", link.name()), "1")?;
         }
     }
     nft::run(&rules)

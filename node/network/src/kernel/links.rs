@@ -35,6 +35,13 @@ impl Link {
         self.0.header.index
     }
 
+    pub(super) fn name(&self) -> &str {
+        let name = self.0.attributes.iter().find_map(|attribute| {
+            if let LinkAttribute::IfName(name) = attribute { Some(name.as_str()) } else { None }
+        });
+        name.unwrap_or_default()
+    }
+
     pub(super) fn has(&self, attribute: &LinkAttribute) -> bool {
         self.0.attributes.contains(attribute)
     }

@@ -30,7 +30,7 @@ pub fn probe() -> io::Result<()> {
             router_rules(None, &plan)
         });
         nft::run(&rules.concat())?;
-        conntrack::find(|_| false)?;
+        conntrack::dump(|_| false)?;
         let netlink = Netlink::route()?;
         netlink.create_veth("parent", "peer", &namespace)?;
         let parent = LinkAttribute::Link(netlink.existing_link("parent")?.index());

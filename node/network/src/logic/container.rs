@@ -82,9 +82,9 @@ pub struct BridgeAddress {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EngineLinks {
     /// Whether the container has an interface in the ingress network.
-    pub has_ingress: bool,
+    pub has_ingress_interface: bool,
     /// Whether the engine knows the router of [`ContainerSetup::main_overlay`] as a way out.
-    pub is_routed_out: bool,
+    pub is_main_way_out: bool,
     /// Its place on the gateway bridge, if it has one.
     pub bridge: Option<BridgeAddress>,
     /// The targets of the UDP ports that the engine itself publishes.
@@ -138,7 +138,9 @@ impl ContainerSetup {
 
     /// Returns the container's own interface in the ingress network. Without other overlay networks, it always needs one.
     pub(crate) fn ingress_interface(&self) -> Option<&TaskAddress> {
-        self.ingress.as_ref().filter(|_| self.links.has_ingress || self.overlays.is_empty())
+        self.ingress
+            .as_ref()
+            .filter(|_| self.links.has_ingress_interface || self.overlays.is_empty())
     }
 
     /// Returns the networks in which the container has an interface.
@@ -189,7 +191,7 @@ table ip swarm_tcp_{port} {{
     /// link on which they leave. The first two lines delete any earlier table.
     pub(crate) fn udp_rules(&self) -> Option<String> {
         let address = self.entry()?.address;
-        let is_entry_way_out = self.links.is_routed_out && self.ingress_interface().is_none();
+        let is_entry_way_out = self.links.is_main_way_out && self.ingress_interface().is_none();
         if self.udp_ports.is_empty() || is_entry_way_out {
             return None;
         }
@@ -219,13 +221,15 @@ table ip swarm_udp {{
     }
 
     /// Returns the rules that give programs which ask 127.0.0.11 the answers of our resolver.
-    /// Each attachment of a container has a table of its own.
+    /// Each attachment of a container has a table of its own. An earlier table is flushed and not deleted, because
+    /// `nft` waits for the kernel after every deletion, even of a table that is new.
     pub(crate) fn name_rules(&self) -> Option<String> {
         let TaskAddress { address, gateway, .. } = self.overlays.first()?;
-        let deletion = self.name_rules_deletion()?;
 
         Some(format!(
-            "{deletion}table ip swarm_{address} {{
+            "table ip swarm_{address}
+flush table ip swarm_{address}
+table ip swarm_{address} {{
 chain names {{
   type nat hook output priority -110;
   ip daddr {ENGINE_RESOLVER} meta mark != {ENGINE_MARK} meta l4proto {{ tcp, udp }} th dport 53 \

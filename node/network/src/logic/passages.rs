@@ -104,11 +104,14 @@ pub(crate) struct Passages {
     /// The tasks that release 0.6 has had on this machine. Their containers are in the ingress network themselves.
     #[prost(string, repeated, tag = "4")]
     tasks_with_ingress_link: Vec<String>,
+    /// The present or the last bridge. An engine deletes a bridge that it has created for release 0.6 in a prune.
+    #[prost(message, optional, tag = "5")]
+    last_bridge: Option<GatewayBridge>,
 }
 
 impl Passages {
     /// Returns the passages of a machine whose networks release 0.6 has applied.
-    pub(crate) fn after_last_release(networks: &NetworkUpdate) -> Self {
+    pub(crate) fn after_release_0_6(networks: &NetworkUpdate) -> Self {
         let tasks = local_ingress_tasks(networks).map(|(task_id, _)| task_id.clone());
         Self { tasks_with_ingress_link: tasks.collect(), ..Self::default() }
     }
@@ -118,8 +121,23 @@ impl Passages {
         self.tasks_with_ingress_link.binary_search_by(|id| id.as_str().cmp(task_id)).is_ok()
     }
 
-    /// Gives numbers to the new networks, and frees those of the networks that are gone.
+    pub(crate) fn set_bridge(&mut self, bridge: Option<GatewayBridge>) {
+        self.bridge = bridge;
+        self.last_bridge = bridge.or(self.last_bridge);
+    }
+
+    pub(crate) fn last_subnet(&self) -> Option<Ipv4Net> {
+        self.last_bridge?.subnet()
+    }
+
+    /// Frees the numbers of the networks that are gone, and gives numbers to those that are new or have had no room.
     pub(crate) fn renumber(&mut self, networks: &NetworkUpdate) {
+        let bridge = self.bridge;
+        self.entrance_numbers.retain(|_, number| *number < ENTRANCES_MAX);
+        self.way_out_numbers.retain(|_, number| {
+            bridge.map_or(*number < WAYS_OUT_MAX, |bridge| bridge.way_out(*number).is_some())
+        });
+
         let all = overlays(networks).map(|(id, ..)| id);
         renumber(&mut self.entrance_numbers, &all.collect());
 
@@ -294,10 +312,10 @@ mod tests {
     }
 
     #[test]
-    fn task_of_the_last_release_gets_no_entrance() {
+    fn task_of_release_0_6_gets_no_entrance() {
         let networks = machine(&[0, 2]);
 
-        let plans = plans(&mut Passages::after_last_release(&networks), &networks);
+        let plans = plans(&mut Passages::after_release_0_6(&networks), &networks);
 
         assert_eq!(plans["0"].behind_entrances, [].into());
     }
@@ -317,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn network_beyond_the_second_half_of_the_subnet_is_reported() {
+    fn network_beyond_the_second_half_of_the_subnet_is_reported_until_another_one_goes() {
         let mut passages = Passages { bridge: bridge(29), ..Passages::default() };
 
         let plans = plans(&mut passages, &machine(&[2, 3, 4, 5]));
@@ -326,5 +344,8 @@ mod tests {
         assert_eq!(plans["5"].settings.way_out, None);
         let [(id, reason)] = &passages.shortages()[..] else { panic!("one network has no room") };
         assert!(*id == "5" && reason.contains("--gateway-subnet"), "{reason}");
+
+        passages.renumber(&machine(&[3, 4, 5]));
+        assert_eq!(passages.shortages(), []);
     }
 }

@@ -25,7 +25,7 @@ pub(crate) const MAIN_TABLE: u32 = 254;
 const PEER_TABLES: u32 = 1000;
 
 /// The mark of the replies that leave through the entrance, and their routing table.
-pub(crate) const ENTRANCE_MARK: u32 = 2;
+pub(crate) const REPLY_MARK: u32 = 2;
 const ENTRANCE_TABLE: u32 = 100;
 
 /// The number of each machine that shares the ingress network, from 1. It marks the connections that arrive
@@ -288,7 +288,7 @@ impl RouterPlan {
         }
         if let Some(entrance) = self.entrance {
             entries.insert(default(ENTRANCE_TABLE, entrance.ingress_side));
-            entries.insert(RoutingEntry::Rule { mark: ENTRANCE_MARK, table: ENTRANCE_TABLE });
+            entries.insert(RoutingEntry::Rule { mark: REPLY_MARK, table: ENTRANCE_TABLE });
         }
         for (task, router) in &self.behind_entrances {
             let destination = (*task).into();

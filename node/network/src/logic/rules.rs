@@ -11,7 +11,7 @@ use std::{
 
 use ipnet::Ipv4Net;
 
-use super::router::{Backend, ENTRANCE_MARK, Frontend, RouterPlan, mac_address};
+use super::router::{Backend, Frontend, REPLY_MARK, RouterPlan, mac_address};
 
 /// Removes our table, whether it exists or not.
 pub(crate) const DELETE_TABLE: &str = "table ip swarm\ndelete table ip swarm\n";
@@ -23,13 +23,15 @@ chain sources { type filter hook prerouting priority -300; iifname "lan" ip sadd
 "#;
 
 /// The mark of the connections that have come through the entrance. Those of local clients have their turn in a pool.
-const ENTERED_MARK: u32 = 0x535a_0000;
+const CONNECTION_MARK: u32 = 0x535a_0000;
 
 // A packet that passes while its pool shrinks may count past the end, and then takes the first task. The rest of a
 // connection that the router has forgotten is refused, so that its client gets a reset instead of hanging.
 //
 // Under Compose, the default gateway of a container is its host. So the router passes on the connections to its own
 // address, except those to the resolver. Only replies come back through the way out, and only replies leave through the entrance.
+// The router's own ICMP errors for these connections count as replies. It serves nothing on either passage. With its default route, a
+// task could address the tunnels of other machines, which lie in 240.0.0.0/4.
 const OVERLAY: &str = r#"
 set vips { type ipv4_addr; }
 set hairpin { type ipv4_addr . ipv4_addr; }
@@ -39,7 +41,7 @@ map entering { type ipv4_addr : ipv4_addr; }
 map to_host { type ipv4_addr : ipv4_addr; }
 chain balance {
   type nat hook prerouting priority -100;
-  iifname "in" ct mark set $entered dnat to ip daddr map @entering
+  iifname "in" ct mark set $from_entrance dnat to ip daddr map @entering
   iifname != "lan" accept
   meta l4proto { 6, 17 } th dport != 53 dnat to ip daddr map @to_host
   ip daddr vmap @pools
@@ -54,7 +56,7 @@ chain leave {
 chain from_task {
   ct state new tcp flags & syn == 0 goto refuse
   oifname "out" goto leave
-  ct mark $entered accept
+  ct mark $from_entrance accept
   oifname != "in" ip daddr != 240.0.0.0/4 accept
 }
 chain pass {
@@ -67,8 +69,8 @@ chain pass {
   iifname "out" ct direction reply accept
 }
 chain own { type filter hook input priority 0; iifname { "in", "out" } drop; }
-chain replies { type filter hook prerouting priority -150; ct mark $entered iifname "lan" meta mark set $entrance; }
-chain errors { type route hook output priority -150; ct mark $entered meta mark set $entrance; }
+chain replies { type filter hook prerouting priority -150; ct mark $from_entrance iifname "lan" meta mark set $to_entrance; }
+chain errors { type route hook output priority -150; ct mark $from_entrance meta mark set $to_entrance; }
 chain probes { type filter hook output priority -300; meta mark != 0 notrack; }
 chain back {
   type nat hook postrouting priority 100;
@@ -242,7 +244,8 @@ pub(crate) fn router_rules(before: Option<&RouterPlan>, plan: &RouterPlan) -> St
     let mut text = String::new();
     if before.is_none() {
         let chains = if plan.settings.is_ingress { INGRESS } else { OVERLAY };
-        let marks = format!("define entered = {ENTERED_MARK}\ndefine entrance = {ENTRANCE_MARK}");
+        let marks =
+            format!("define from_entrance = {CONNECTION_MARK}\ndefine to_entrance = {REPLY_MARK}");
         let _ = writeln!(text, "{DELETE_TABLE}table ip swarm {{\n{marks}{COMMON}{chains}}}");
     }
 

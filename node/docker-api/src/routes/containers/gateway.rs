@@ -1,4 +1,5 @@
-//! Keeps a container on the gateway bridge exactly while it needs the bridge: as its way out, or for its published ports.
+//! Puts a container on the gateway bridge if it needs the bridge: as its way out, or for its published ports. The container is
+//! no task, so the engine's records of it decide.
 
 use node_containers::{GATEWAY_PRIORITY, ROUTER_LABEL, is_gateway};
 use serde_json::{Value, json};
