@@ -18,10 +18,10 @@ use crate::{
 const CONTAINERS: usize = 50;
 const ROUNDS: usize = 5;
 
-/// The cases, each with the flags of its service.
-const CASES: [(&str, &str); 2] = [
-    ("on the default bridge", ""),
-    ("in an overlay, with a port", "--network many --publish 8080:80"),
+/// The cases, each with the flags of its service and its target.
+const CASES: [(&str, &str, f64); 2] = [
+    ("on the default bridge", "", 0.7),
+    ("in an overlay, with a port", "--network many --publish 8080:80", 0.5),
 ];
 
 /// Starts one node of `swarmd`, and a Docker swarm whose manager is the host 1.
@@ -42,13 +42,13 @@ pub(crate) fn measure() -> Result<()> {
         call(api, "network create --driver overlay many");
     }
 
-    for (case, flags) in CASES {
+    for (case, flags, target) in CASES {
         let round =
             |_| [until_running(&hosts, 0, &ours, flags), until_running(&hosts, 1, &theirs, flags)];
         let rounds = Vec::from_iter((0..ROUNDS).map(round));
 
         let what = format!("50 containers {case}, until all run, in s");
-        print_ratio(&what, "swarm mode", &rounds, AtMost(0.7));
+        print_ratio(&what, "swarm mode", &rounds, AtMost(target));
     }
     Ok(())
 }

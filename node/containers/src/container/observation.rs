@@ -29,7 +29,7 @@ pub(super) enum FreezeEffect {
 pub(super) struct Observation {
     /// The container at the last look.
     pub(super) last: RefCell<Option<ObservedContainer>>,
-    /// The ID that the engine has given to the container, until the first look.
+    /// The ID of the container that the task has created or taken over, until the first look.
     pub(super) created_id: Rc<Cell<Option<String>>>,
     /// Whether a look has found that the container has started. Followed logs wait for it.
     pub(super) has_started: watch::Sender<bool>,

@@ -133,6 +133,7 @@ impl TaskContainer {
             ExecutorError::Temporary(format!("cannot record the takeover of a container: {error}"))
         })?;
         self.node.images.pulled.end_user(predecessor);
+        self.observation.created_id.set(Some(id));
         Ok(true)
     }
 

@@ -267,12 +267,12 @@ mod tests {
     use super::*;
     use crate::logic::tests::{HERE, THERE, ip, network, plan};
 
-    fn bridge(prefix_length: u32) -> Option<GatewayBridge> {
-        Some(GatewayBridge {
-            index: 1,
-            address: Ipv4Addr::new(172, 16, 240, 1).into(),
-            prefix_length,
-        })
+    fn with_bridge(prefix_length: u32) -> Passages {
+        let address = Ipv4Addr::new(172, 16, 240, 1).into();
+        Passages {
+            bridge: Some(GatewayBridge { index: 1, address, prefix_length }),
+            ..Passages::default()
+        }
     }
 
     /// The task `t3` runs here and `t4` elsewhere. Both are in the networks with these numbers, of which 0 is the
@@ -322,7 +322,7 @@ mod tests {
 
     #[test]
     fn open_network_keeps_its_address_on_the_bridge_while_others_come_and_go() {
-        let mut passages = Passages { bridge: bridge(20), ..Passages::default() };
+        let mut passages = with_bridge(20);
         let mut addresses = |numbers| {
             let plans = plans(&mut passages, &machine(numbers));
             let last_bytes =
@@ -336,7 +336,7 @@ mod tests {
 
     #[test]
     fn network_beyond_the_second_half_of_the_subnet_is_reported_until_another_one_goes() {
-        let mut passages = Passages { bridge: bridge(29), ..Passages::default() };
+        let mut passages = with_bridge(29);
 
         let plans = plans(&mut passages, &machine(&[2, 3, 4, 5]));
 

@@ -14,7 +14,8 @@ use crate::{
 
 /// Returns a stack with a master, and with two volume servers on each host. One of these has a port in host mode.
 fn stack(weed: &Path) -> String {
-    let mounts = format!("['{}:/weed:ro']", weed.display());
+    // The program needs the loader of this machine.
+    let mounts = format!("['{}:/weed:ro', '/lib:/lib:ro', '/lib64:/lib64:ro']", weed.display());
     let common = format!("image: '{IMAGE}', stop_signal: SIGKILL, volumes: {mounts}");
     let volume = "command: '/weed volume -master master:9333 -dir /', deploy: {mode: global}";
 
