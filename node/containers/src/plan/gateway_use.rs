@@ -12,9 +12,8 @@ pub(crate) const GATEWAY_SORTED_FIRST: &str = ".swarm_gateway";
 /// The `GwPriority` of the gateway bridge, which has the same effect on later engines.
 pub const GATEWAY_PRIORITY: i64 = 2;
 
-/// The same for the other bridges of the cluster, and for those of the engine's users. Routers have 0.
+/// The same for the other bridges of the cluster. Routers have 0.
 pub(super) const CLUSTER_BRIDGE_PRIORITY: i64 = 1;
-pub(super) const EXTERNAL_PRIORITY: i64 = -1;
 
 /// Whether a network of the engine is the gateway bridge.
 pub fn is_gateway(name: &str) -> bool {
@@ -24,8 +23,10 @@ pub fn is_gateway(name: &str) -> bool {
 /// What a container with routers could need the gateway bridge for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GatewayUse {
-    has_host_ports: bool,
-    /// Whether it should reach the outside or have such ports, and none of its other networks provides that.
+    /// Whether the engine must know its ports: it forwards those in host mode, and a proxy in one of the engine's own
+    /// networks asks it for the exposed ones. The engine handles ports only on the bridge that it has made the way out.
+    needs_engine_ports: bool,
+    /// Whether it should reach the outside or have ports in host mode, and none of its other networks provides that.
     lacks_other_way: bool,
 }
 
@@ -39,12 +40,16 @@ impl GatewayUse {
         let has_host_ports = !port_bindings(task).is_empty();
         let needs_way_out = named.is_empty() || !open.is_empty() || has_host_ports;
         let has_open_bridge = open.iter().any(|network| !network.is_overlay());
-        Self { has_host_ports, lacks_other_way: needs_way_out && !has_open_bridge }
+        let has_external_network = named.iter().any(|network| network.is_of_engine());
+        Self {
+            needs_engine_ports: has_host_ports || has_external_network,
+            lacks_other_way: needs_way_out && !has_open_bridge,
+        }
     }
 
     /// Whether the container joins the bridge. `is_routed_out` says that the engine knows one of its routers as a way out.
     pub(crate) fn is_needed(self, is_routed_out: bool) -> bool {
-        if is_routed_out { self.has_host_ports } else { self.is_needed_without_router() }
+        if is_routed_out { self.needs_engine_ports } else { self.is_needed_without_router() }
     }
 
     pub(crate) fn is_needed_without_router(self) -> bool {

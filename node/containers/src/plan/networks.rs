@@ -13,9 +13,7 @@ use protocol::wire::{self, network_spec::ConfigFrom};
 
 use super::{
     NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, UnsupportedContainer, compose, flag,
-    gateway_use::{
-        CLUSTER_BRIDGE_PRIORITY, EXTERNAL_PRIORITY, GATEWAY_PRIORITY, GatewayUse, is_open,
-    },
+    gateway_use::{CLUSTER_BRIDGE_PRIORITY, GATEWAY_PRIORITY, GatewayUse, is_open},
     list, map,
     overlays::{ROUTER_LABEL, gateway_request, router_request},
     text,
@@ -187,8 +185,7 @@ impl ContainerNetworks {
         for (name, endpoint) in &mut self.endpoints {
             endpoint.gw_priority = match name.as_str() {
                 GATEWAY => Some(GATEWAY_PRIORITY),
-                name if self.external.contains(name) => Some(EXTERNAL_PRIORITY),
-                name if is_router(name) => None,
+                name if is_router(name) || self.external.contains(name) => None,
                 _ => Some(CLUSTER_BRIDGE_PRIORITY),
             };
         }

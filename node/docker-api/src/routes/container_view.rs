@@ -3,10 +3,14 @@
 //!
 //! A helper is a network that this node creates in the engine to stand for a network of the cluster.
 
+use std::time::Duration;
+
 use axum::{extract::Request, response::Response};
+use futures_util::{StreamExt, stream};
 use http::StatusCode;
-use node_containers::{NETWORK_LABEL, is_gateway};
-use serde_json::Value;
+use node_containers::{NETWORK_LABEL, ROUTER_LABEL, is_gateway};
+use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::networks::{is_helper, known_cluster_networks, of_engine};
 use crate::{
@@ -14,9 +18,14 @@ use crate::{
     call::Call,
     container_sockets, engine,
     error::{Error, Result},
-    json::{items, text},
+    json::{endpoints, items, text},
     response,
 };
+
+/// How many containers of a list are inspected at once for their ports, and for how long in all. The engine does not show a
+/// container that hangs, which must not hold up the list.
+const INSPECTIONS_MAX: usize = 8;
+const INSPECTIONS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Answers with the engine's list of containers, or with one container, showing the mounts and networks that
 /// clients have asked for. An answer that needs no change stays as the engine wrote it.
@@ -40,7 +49,7 @@ pub(super) async fn read(call: Call, mut request: Request) -> Result<Response> {
     }
 
     let memory = call.socket.lists.reserve(bytes.len())?;
-    Ok(response::streamed(response::JSON, futures_util::stream::iter([bytes]), memory))
+    Ok(response::streamed(response::JSON, stream::iter([bytes]), memory))
 }
 
 /// Returns the path and the query to send to the engine. The engine does not know the IDs of the cluster's
@@ -68,11 +77,54 @@ pub(super) async fn translate(call: &Call, answer: &mut Value) -> Result<()> {
         helpers.extend(of_engine(call, "/networks").await?.into_iter().filter(is_helper));
     }
 
+    let without_ports = containers.iter_mut().filter(|container| lacks_ports(container, &helpers));
+    let completed = stream::iter(Vec::from_iter(without_ports))
+        .for_each_concurrent(INSPECTIONS_MAX, |container| show_exposed_ports(call, container));
+    timeout(INSPECTIONS_TIMEOUT, completed).await.ok();
+
     for container in containers {
         container_sockets::restore(&call.socket.api.config, container);
         show_networks(container, &helpers);
     }
     Ok(())
+}
+
+/// Whether a container runs in an overlay network, and the engine lists no port of it.
+fn lacks_ports(container: &Value, helpers: &[Value]) -> bool {
+    let is_router = |name: &String| {
+        let helper = helpers.iter().find(|helper| helper["Name"] == **name);
+        helper.is_some_and(|helper| helper["Labels"][ROUTER_LABEL].is_string())
+    };
+
+    let is_running = container["State"] == "running" || container["State"]["Running"] == true;
+    let inspected = container["NetworkSettings"]["Ports"].as_object();
+    let has_ports = items(&container["Ports"]).next().is_some()
+        || inspected.is_some_and(|ports| !ports.is_empty());
+    is_running && !has_ports && endpoints(container).any(|(name, _)| is_router(name))
+}
+
+/// Lists the ports that a container exposes, by which proxies such as Traefik find its server. The engine lists them only
+/// for a container to which it has given a bridge as the way out.
+async fn show_exposed_ports(call: &Call, container: &mut Value) {
+    if container["Config"].is_object() {
+        let unpublished = exposed_ports(container).map(|port| (port.clone(), Value::Null));
+        container["NetworkSettings"]["Ports"] = Value::Object(unpublished.collect());
+        return;
+    }
+
+    // An entry of a list lacks the configuration. The container may be gone by now.
+    let target = format!("/containers/{}/json", text(&container["Id"]));
+    let Ok(inspected) = call.engine().get(call.version, &target).await else { return };
+    let entries = exposed_ports(&inspected).filter_map(|port| {
+        let (number, protocol) = port.split_once('/')?;
+        Some(json!({ "PrivatePort": number.parse::<u16>().ok()?, "Type": protocol }))
+    });
+    container["Ports"] = entries.collect();
+}
+
+/// Returns the ports in the inspection of a container, such as `80/tcp`.
+fn exposed_ports(inspected: &Value) -> impl Iterator<Item = &String> {
+    inspected["Config"]["ExposedPorts"].as_object().into_iter().flat_map(|ports| ports.keys())
 }
 
 /// Hides how a container is connected to the networks of the cluster: the gateway network, the IDs

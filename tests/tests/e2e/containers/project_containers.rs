@@ -1,10 +1,10 @@
 //! The containers of a project look like those of Compose: to users, to Traefik, and to Compose itself.
 
-use std::{env, os::unix::fs::MetadataExt, process::Command};
+use std::{env, os::unix::fs::MetadataExt, path::Path, process::Command};
 
 use super::project_machine::Machine;
 use crate::{
-    daemon::eventually, docker_engine::IMAGE, network::within, routers::clients::get,
+    daemon::eventually, docker_api, docker_engine::IMAGE, network::within, routers::clients::get,
     volume_data::assert_has,
 };
 
@@ -131,6 +131,16 @@ fn traefik_serves_a_project_by_the_labels_of_its_containers() {
         });
     }
     assert_has(&request("10.77.0.1:8081", "/api/http/services").unwrap(), "web-shop@docker");
+
+    // Other programs, such as Prometheus, read the exposed ports in the list of containers.
+    let proxy = machine.engine.inspect(&machine.container("traefik"));
+    let socket = format!("/proc/{}/root/var/run/docker.sock", proxy["State"]["Pid"]);
+    let listed = docker_api::get(Path::new(&socket), "/containers/json").to_string();
+    assert_eq!(
+        listed.matches(r#""Ports":[{"PrivatePort":80,"Type":"tcp"}]"#).count(),
+        2,
+        "{listed}"
+    );
 }
 
 #[test]
