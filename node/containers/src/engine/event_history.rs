@@ -43,6 +43,10 @@ impl EventHistory {
     }
 
     pub(crate) fn record_exit(&mut self) {
+        if self.has_later_run && !self.has_gap {
+            self.record_restarted();
+        }
+
         if self.stop == StopProgress::Signalled && !self.has_gap {
             self.stop = StopProgress::Stopped;
         }
@@ -108,6 +112,20 @@ impl EventHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A new stream repeats the stop of an earlier run, and the next run may end before anything has looked at it.
+    #[test]
+    fn crash_after_a_restart_is_no_stop() {
+        let mut history = EventHistory::default();
+        history.record_signal();
+        history.record_exit();
+        history.record_stop_event();
+        history.record_start();
+
+        history.record_exit();
+
+        assert!(!history.is_stopped() && !history.is_stopped_on_request());
+    }
 
     /// A daemon that starts gets the events of both runs at once.
     #[test]
