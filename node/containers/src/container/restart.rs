@@ -92,7 +92,9 @@ impl TaskContainer {
 
     /// Records the cause of an exit.
     async fn observe_exit(&self, container: &ObservedContainer) {
-        if self.obeys_operator(container) && self.event_history().is_signalled() {
+        if self.obeys_operator(container)
+            && self.event_history().of_run(container.started).is_signalled()
+        {
             self.await_stop_event(container).await;
         }
 
@@ -105,7 +107,7 @@ impl TaskContainer {
     /// Returns why a container has ended. `None` ends the task: that follows `docker kill`, and `docker stop` of a
     /// container without data.
     fn cause_of_exit(&self, container: &ObservedContainer) -> Option<Cause> {
-        let history = self.event_history();
+        let history = self.event_history().of_run(container.started);
         if history.has_ended_with_engine(self.is_expected_to_finish()) {
             return Some(Cause::Interruption);
         }

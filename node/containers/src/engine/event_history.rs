@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use time::OffsetDateTime;
 use tokio::time::Instant;
 
 /// How far the engine has come with stopping a container.
@@ -23,6 +24,8 @@ pub(crate) struct EventHistory {
     /// Whether the stream has ended since the container was last seen running.
     has_gap: bool,
     last_signal_at: Option<Instant>,
+    /// When the engine has sent that signal, by its own clock, in Unix nanoseconds.
+    signal_time: Option<i64>,
     /// Whether the engine has reported the end of a `docker stop`. That event can precede the exit or follow it.
     has_stop_event: bool,
     /// Whether the container has started again since its stop. A subscriber may still have to judge that stop.
@@ -40,6 +43,19 @@ impl EventHistory {
         if self.stop == StopProgress::NotBegun && !self.has_gap {
             self.stop = StopProgress::Signalled;
         }
+    }
+
+    pub(crate) fn set_signal_time(&mut self, unix_nanos: Option<i64>) {
+        self.signal_time = unix_nanos;
+    }
+
+    /// Returns what concerns the run that began at `started`. A new stream may be halfway through the events of earlier runs.
+    pub(crate) fn of_run(self, started: Option<OffsetDateTime>) -> Self {
+        let times = self.signal_time.zip(started);
+        let is_of_earlier_run =
+            times.is_some_and(|(signal, start)| i128::from(signal) < start.unix_timestamp_nanos());
+
+        if is_of_earlier_run { Self { has_gap: self.has_gap, ..Self::default() } } else { self }
     }
 
     pub(crate) fn record_exit(&mut self) {
@@ -125,6 +141,19 @@ mod tests {
         history.record_exit();
 
         assert!(!history.is_stopped() && !history.is_stopped_on_request());
+    }
+
+    #[test]
+    fn stop_before_the_start_of_a_run_does_not_concern_that_run() {
+        let mut history = EventHistory::default();
+        history.record_signal();
+        history.set_signal_time(Some(5_000_000_000));
+        history.record_exit();
+        history.record_stop_event();
+
+        let started = |seconds| OffsetDateTime::from_unix_timestamp(seconds).ok();
+        assert!(history.of_run(started(4)).is_stopped_on_request());
+        assert!(!history.of_run(started(6)).is_signalled());
     }
 
     /// A daemon that starts gets the events of both runs at once.

@@ -173,7 +173,10 @@ impl ContainerEvents {
             Some(id) => {
                 if let Some(sender) = self.subscribed.borrow().get(id) {
                     match answers::text(&event["Action"]) {
-                        "kill" => record_quietly(sender, EventHistory::record_signal),
+                        "kill" => record_quietly(sender, |history| {
+                            history.record_signal();
+                            history.set_signal_time(event["timeNano"].as_i64());
+                        }),
                         "die" => sender.send_modify(EventHistory::record_exit),
                         "start" => sender.send_modify(EventHistory::record_start),
                         "stop" => sender.send_modify(EventHistory::record_stop_event),
@@ -195,7 +198,7 @@ impl ContainerEvents {
 }
 
 /// Changes the history of a container without waking its subscribers.
-fn record_quietly(sender: &watch::Sender<EventHistory>, record: fn(&mut EventHistory)) {
+fn record_quietly(sender: &watch::Sender<EventHistory>, record: impl FnOnce(&mut EventHistory)) {
     sender.send_if_modified(|history| {
         record(history);
         false

@@ -134,8 +134,9 @@ fn traefik_serves_a_project_by_the_labels_of_its_containers() {
 
     // Other programs, such as Prometheus, read the exposed ports in the list of containers.
     let proxy = machine.engine.inspect(&machine.container("traefik"));
-    let socket = format!("/proc/{}/root/var/run/docker.sock", proxy["State"]["Pid"]);
-    let listed = docker_api::get(Path::new(&socket), "/containers/json").to_string();
+    let files = format!("/proc/{}/root", proxy["State"]["Pid"]);
+    let socket = Path::new(&files).join("var/run/docker.sock");
+    let listed = docker_api::get(&socket, "/containers/json").to_string();
     assert_eq!(
         listed.matches(r#""Ports":[{"PrivatePort":80,"Type":"tcp"}]"#).count(),
         2,
