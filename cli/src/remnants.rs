@@ -1,4 +1,4 @@
-//! Waits until the nodes have removed the containers of deleted tasks. As under Compose, their names, networks and volumes
+//! Waits until the nodes have removed the containers of withdrawn tasks. As under Compose, their names, networks and volumes
 //! are then free for the next command.
 
 use std::time::Duration;
@@ -29,7 +29,7 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// After how long the user is told what the command waits for.
 const NOTICE_DELAY: Duration = Duration::from_secs(3);
 
-/// The tasks from before a command, some of which it may delete.
+/// The tasks from before a command, some of which it may withdraw.
 #[derive(Default)]
 pub(crate) struct EarlierTasks {
     tasks: Vec<PlacedTask>,
@@ -47,7 +47,7 @@ impl EarlierTasks {
         earlier
     }
 
-    /// Waits until no ready node has the container of a deleted task, and prints a warning if that takes too long. Fails only
+    /// Waits until no ready node has the container of a withdrawn task, and prints a warning if that takes too long. Fails only
     /// for Ctrl-C.
     pub(crate) async fn await_removal(self, client: &mut Client) -> Result<(), Error> {
         let mut findings = Vec::new();

@@ -206,10 +206,19 @@ fn has_live_tasks(view: &View, node: &NodeId) -> bool {
 /// Whether an agent has a session and exactly its assignment set.
 fn knows(view: &View, id: &NodeId, agent: &Agent) -> bool {
     let assigned = view.tasks_on_node(id).filter(|task| task.status.state >= TaskState::ASSIGNED);
-    let wanted: BTreeMap<_, _> =
-        assigned.map(|task| (task.id.clone(), task.desired_state)).collect();
+    let wanted: BTreeMap<_, _> = assigned
+        .filter(|task| !is_withdrawn(view, task))
+        .map(|task| (task.id.clone(), task.desired_state))
+        .collect();
     let known = agent.tasks.iter().map(|(id, task)| (id.clone(), task.desired));
     agent.session.is_some() && known.eq(wanted)
+}
+
+/// Whether a task has ended with its service, and only waits for the reaper.
+fn is_withdrawn(view: &View, task: &Task) -> bool {
+    task.status.state > TaskState::RUNNING
+        && task.desired_state == TaskState::REMOVE
+        && view.service(&task.service_id).is_none()
 }
 
 /// An outage of agents that is large enough for the leader to suspect a partition.

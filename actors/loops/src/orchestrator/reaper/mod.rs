@@ -43,7 +43,7 @@ impl Reconciler for TaskReaper {
     fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<ReapTarget>) {
         for target in logic::affected_targets(view, changes) {
             if logic::is_finished_and_removed(view, &target) {
-                // `run --rm` waits for the removal of the container, which follows this deletion.
+                // No listing after `run --rm` should show its task.
                 queue.enqueue([target]);
             } else {
                 self.gathered.insert(target);

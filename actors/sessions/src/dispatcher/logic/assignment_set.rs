@@ -142,8 +142,7 @@ impl AssignmentSet {
     }
 
     /// Returns the changes of at most `tasks_max` tasks, after those of their secrets and configs.
-    /// No task follows the one with which these reach `bytes_max`. The node has every stored task
-    /// that has reached ASSIGNED, also ended ones.
+    /// No task follows the one with which these reach `bytes_max`.
     fn take_changes(
         &mut self,
         view: &View,
@@ -156,7 +155,8 @@ impl AssignmentSet {
                 break;
             }
             let Some(id) = self.changed.pop_first() else { break };
-            let task = view.task(&id).filter(|task| task.node_id == self.node && is_assigned(task));
+            let task =
+                view.task(&id).filter(|task| task.node_id == self.node && is_assigned(view, task));
             let known = match task {
                 Some(task) => self.sent_tasks.insert(id.clone(), task.clone()),
                 None => self.sent_tasks.remove(&id),
@@ -224,8 +224,14 @@ impl TaskAdditions {
     }
 }
 
-fn is_assigned(task: &Task) -> bool {
-    task.status.state >= TaskState::ASSIGNED
+/// Whether the node of a task should have it. An ended task keeps its container and its log, unless its service is gone
+/// and it only waits for the reaper. Commands such as `down` wait for the removal of that container.
+fn is_assigned(view: &View, task: &Task) -> bool {
+    let has_ended = task.status.state > TaskState::RUNNING;
+    let awaits_deletion = has_ended && task.desired_state == TaskState::REMOVE;
+    let is_withdrawn = awaits_deletion && view.service(&task.service_id).is_none();
+
+    task.status.state >= TaskState::ASSIGNED && !is_withdrawn
 }
 
 /// Whether a task need not be sent again. In state ASSIGNED it is always sent, since the node has not

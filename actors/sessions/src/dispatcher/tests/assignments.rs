@@ -3,7 +3,7 @@
 use actors_state::store::View;
 use protocol::{
     id::TaskId,
-    objects::{Task, TaskState},
+    objects::{Service, Task, TaskState},
     wire::{
         self, assignment::Item, assignment_change::AssignmentAction, assignments_message::Type,
     },
@@ -100,6 +100,26 @@ fn a_removal_carries_only_the_id() {
     let item = message.changes[0].assignment.clone().and_then(|change| change.item);
     let only_id = wire::Task { id: "a".to_owned(), ..wire::Task::default() };
     assert_eq!(item, Some(Item::Task(only_id)));
+}
+
+#[test]
+fn task_of_a_removed_service_leaves_its_node_as_soon_as_it_has_ended() {
+    let running = with([task("a", "n", TaskState::RUNNING).into()]);
+    let marked = changed(&running, |task| task.desired_state = TaskState::REMOVE);
+    let ended = changed(&marked, |task| task.status.state = TaskState::SHUTDOWN);
+
+    says(&running, &marked, "1->2 +a");
+    says(&marked, &ended, "1->2 -a");
+}
+
+/// Its last assignment says which volumes outlast its container.
+#[test]
+fn ended_task_of_a_remaining_service_is_sent_when_it_is_marked_remove() {
+    let service = Service::from(wire::Service { id: "s".into(), ..Default::default() });
+    let failed = Task { service_id: "s".into(), ..task("a", "n", TaskState::FAILED) };
+    let view = with([service.into(), failed.into()]);
+
+    says(&view, &changed(&view, |task| task.desired_state = TaskState::REMOVE), "1->2 +a");
 }
 
 #[test]
