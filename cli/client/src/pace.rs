@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// A pause prolongs a wait by at most this fraction.
@@ -20,7 +20,7 @@ mod tests {
     #[test]
     fn pause_grows_with_the_wait_and_with_the_cost_of_a_poll() {
         for (waited, last_poll, expected) in
-            [(0, 1, 10), (1000, 1, 25), (60_000, 1, 250), (1000, 900, 900)]
+            [(0, 1, 2), (1000, 1, 25), (60_000, 1, 250), (1000, 900, 900)]
         {
             let pause = poll_pause(Duration::from_millis(waited), Duration::from_millis(last_poll));
 

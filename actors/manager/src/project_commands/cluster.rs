@@ -1,6 +1,6 @@
 //! Gives the executor of one command the store and the nodes of the leader.
 
-use std::{future::pending, slice, sync::Arc, time::Duration};
+use std::{cell::Cell, future::pending, slice, sync::Arc, time::Duration};
 
 use actors_placement::lost::is_lost;
 use actors_runtime::environment::Environment;
@@ -54,6 +54,8 @@ pub(super) struct LeaderCluster {
     /// The command as it was stored when the run began.
     command: Arc<ProjectCommand>,
     began: Instant,
+    /// The index of the log up to which `await_change` has reported changes.
+    reported_index: Cell<u64>,
 }
 
 impl LeaderCluster {
@@ -69,6 +71,7 @@ impl LeaderCluster {
             environment: environment.clone(),
             command: Arc::new(command),
             began: Instant::now(),
+            reported_index: Cell::default(),
         }
     }
 
@@ -281,6 +284,11 @@ impl Cluster for LeaderCluster {
         let service = service::get(&view, service_id).map_err(|error| fault_of(&error))?;
 
         Ok(observe::snapshot(&view, service))
+    }
+
+    async fn await_change(&self) {
+        self.store.watch_cache().changed(self.reported_index.get()).await;
+        self.reported_index.set(self.store.view().index());
     }
 
     fn awaits_nodes(&self) -> bool {

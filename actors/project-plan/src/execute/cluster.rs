@@ -38,6 +38,9 @@ pub trait Cluster: TaskAccess {
 
     async fn observe(&self, service_id: &str) -> Result<ServiceSnapshot, Fault>;
 
+    /// Waits until the cluster has changed since this call last returned.
+    async fn await_change(&self);
+
     /// Whether a failed service may only mean that its nodes have yet to report to a new leader.
     fn awaits_nodes(&self) -> bool;
 }

@@ -13,13 +13,14 @@ use rollout::{
     manner::{Interruption, TaskListing},
     object::task::{service_name, state},
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::cluster::{Cluster, Fault};
 
-/// The pause between two polls is this fraction of the time waited so far, within these limits.
+/// In a busy cluster, the pause between two polls is this fraction of the time waited so far, within these limits. In a
+/// quiet one, it lasts until the next change, or for the upper limit.
 const PAUSE_DIVISOR: u32 = 40;
-const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// What each listed task adds to the pause, so that a large service is polled less often.
@@ -130,7 +131,7 @@ impl<'s> StageWait<'s> {
                     task.id, task.node_id
                 )]);
             }
-            self.pause(listing.tasks.len()).await;
+            self.pause(cluster, listing.tasks.len()).await;
         }
     }
 
@@ -169,7 +170,7 @@ impl<'s> StageWait<'s> {
                     slowest.step.name, slowest.wait.status
                 )));
             }
-            self.pause(listed_tasks).await;
+            self.pause(cluster, listed_tasks).await;
         }
     }
 
@@ -179,9 +180,12 @@ impl<'s> StageWait<'s> {
         (self.began.elapsed() > limit).then_some(limit.as_secs())
     }
 
-    async fn pause(&self, listed_tasks: usize) {
+    async fn pause(&self, cluster: &impl Cluster, listed_tasks: usize) {
+        let latest_poll = Instant::now() + PAUSE_MAX;
         let for_time = (self.began.elapsed() / PAUSE_DIVISOR).clamp(PAUSE_MIN, PAUSE_MAX);
+
         sleep(for_time + PAUSE_PER_TASK * listed_tasks as u32).await;
+        timeout_at(latest_poll, cluster.await_change()).await.ok();
     }
 }
 

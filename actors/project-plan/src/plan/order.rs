@@ -81,18 +81,33 @@ impl<'p> DependencyGraph<'p> {
 
     /// Groups the `chosen` services into levels, each of which depends only on earlier levels. A dependency counts even
     /// if it leads through a service that is not chosen. The services of a cycle, and their dependents, come last.
-    pub(super) fn levels(&self, chosen: &[&Service]) -> Vec<Vec<&'p Service>> {
-        let chosen_ids = BTreeSet::from_iter(chosen.iter().map(|service| &service.id));
+    pub(super) fn starting_levels(&self, chosen: &[&Service]) -> Vec<Vec<&'p Service>> {
+        keep_chosen(self.all_levels(), chosen)
+    }
+
+    /// Groups the `chosen` services into levels that end one after the other, each before its dependencies. As under
+    /// Compose, a service that no other depends on ends at once.
+    pub(super) fn ending_levels(&self, chosen: &[&Service]) -> Vec<Vec<&'p Service>> {
+        let needed_names = BTreeSet::from_iter(self.dependencies.values().flatten().copied());
+        let is_unneeded = |service: &mut &Service| !needed_names.contains(name(service));
+
+        let mut levels = self.all_levels();
+        let unneeded = levels.iter_mut().flat_map(|level| level.extract_if(.., is_unneeded));
+        let mut first_level = Vec::from_iter(unneeded);
+        first_level.sort_by_key(|service| name(service));
+
+        levels.push(first_level);
+        levels.reverse();
+        keep_chosen(levels, chosen)
+    }
+
+    /// Groups all services into levels, each of which depends only on earlier levels.
+    fn all_levels(&self) -> Vec<Vec<&'p Service>> {
         let mut remaining = Vec::from_iter(self.services);
         let mut levels = Vec::new();
 
         while !remaining.is_empty() {
-            let mut level = self.take_next_level(&mut remaining);
-            level.retain(|service| chosen_ids.contains(&service.id));
-
-            if !level.is_empty() {
-                levels.push(level);
-            }
+            levels.push(self.take_next_level(&mut remaining));
         }
         levels
     }
@@ -108,4 +123,18 @@ impl<'p> DependencyGraph<'p> {
         let free = Vec::from_iter(remaining.extract_if(.., is_free));
         if free.is_empty() { std::mem::take(remaining) } else { free }
     }
+}
+
+/// Leaves out the services that are not `chosen`, and the levels without a chosen service.
+fn keep_chosen<'p>(
+    mut levels: Vec<Vec<&'p Service>>,
+    chosen: &[&Service],
+) -> Vec<Vec<&'p Service>> {
+    let chosen_ids = BTreeSet::from_iter(chosen.iter().map(|service| &service.id));
+
+    for level in &mut levels {
+        level.retain(|service| chosen_ids.contains(&service.id));
+    }
+    levels.retain(|level| !level.is_empty());
+    levels
 }

@@ -130,7 +130,7 @@ fn removal_stages(
     scope: Scope,
 ) -> Vec<CommandStage> {
     let project = context.project;
-    let dependents_first = context.graph.levels(services).into_iter().rev();
+    let dependents_first = context.graph.ending_levels(services).into_iter();
     let mut stages =
         Vec::from_iter(dependents_first.map(|level| context.ending_stage(&level, removal_step)));
 

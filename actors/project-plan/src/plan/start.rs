@@ -52,7 +52,7 @@ pub(super) fn plan(
     // A level has the services whose dependencies are all in earlier levels. It is split further so that the members
     // of a group, such as the servers of one database cluster, do not all restart at once.
     let mut stages = Vec::new();
-    for level in context.graph.levels(&services) {
+    for level in context.graph.starting_levels(&services) {
         for batch in split_by_groups(project, level) {
             let steps = batch.iter().map(|service| start_step(context, service, verb));
 

@@ -34,7 +34,7 @@ pub(super) fn plan(context: &mut PlanContext<'_>) -> Result<Vec<CommandStage>, S
 pub(super) fn stages(context: &PlanContext<'_>, mut services: Vec<&Service>) -> Vec<CommandStage> {
     services.retain(|service| !spec_of(service).is_job());
 
-    let dependents_first = context.graph.levels(&services).into_iter().rev();
+    let dependents_first = context.graph.ending_levels(&services).into_iter();
     let step_for = |service: &Service| stop_step(context.project, service);
 
     dependents_first.map(|level| context.ending_stage(&level, step_for)).collect()

@@ -1,6 +1,9 @@
 //! The executor, on a cluster that records its calls.
 
-use std::cell::{Cell, RefCell};
+use std::{
+    cell::{Cell, RefCell},
+    time::Duration,
+};
 
 use protocol::{
     swarm::{
@@ -16,6 +19,10 @@ use rollout::{
     convergence::ServiceSnapshot,
     manner::{Interruption, TaskAccess, TaskListing},
 };
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
 
 use super::{remove::removal, request, shop};
 use crate::{Cluster, Fault, execute, plan};
@@ -29,6 +36,7 @@ struct RecordingCluster {
     /// How many deletions of volumes are answered with `Busy`.
     busy_answers: Cell<u32>,
     calls: RefCell<Vec<String>>,
+    change: Notify,
 }
 
 impl RecordingCluster {
@@ -87,6 +95,10 @@ impl Cluster for RecordingCluster {
         Err(Fault::Gone(format!("{service_id} is not found")))
     }
 
+    async fn await_change(&self) {
+        self.change.notified().await;
+    }
+
     fn awaits_nodes(&self) -> bool {
         false
     }
@@ -124,6 +136,24 @@ async fn task_that_does_not_stop_keeps_no_other_service_but_saves_the_volumes() 
     assert_eq!(cluster.calls.take(), ["remove web", "remove db"]);
     assert_eq!(command.state(), State::Failed);
     assert!(command.errors[0].starts_with("task web.1 has not stopped"), "{:?}", command.errors);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stage_ends_with_the_change_that_completes_it() {
+    let cluster = RecordingCluster { hung_service: Some("web"), ..RecordingCluster::new() };
+    let mut command = plan(&request(Verb::Stop(StopVerb {}), &["web"]), &shop()).unwrap();
+    let stop_time = Duration::from_millis(1_111);
+    let stop_task = async {
+        sleep(stop_time).await;
+        cluster.tasks.borrow_mut().clear();
+        cluster.change.notify_one();
+    };
+
+    let began = Instant::now();
+    let (executed, ()) = tokio::join!(execute(&mut command, &cluster), stop_task);
+
+    executed.unwrap();
+    assert_eq!(began.elapsed(), stop_time);
 }
 
 #[tokio::test(start_paused = true)]

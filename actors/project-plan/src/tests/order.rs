@@ -43,6 +43,16 @@ fn stop_takes_dependents_first_even_across_a_service_that_it_leaves() {
 }
 
 #[test]
+fn service_that_no_other_depends_on_stops_in_the_first_stage() {
+    let mut project = shop();
+    project.dependencies.remove("api");
+
+    let command = plan(&request(STOP, &ALL), &project).unwrap();
+
+    assert_eq!(outline(&command), ["stop service db, stop service web", "stop service api"]);
+}
+
+#[test]
 fn dependencies_in_the_files_count_beside_those_of_the_revision() {
     let mut project = shop();
     project.dependencies.remove("api");
@@ -58,7 +68,7 @@ fn dependencies_in_the_files_count_beside_those_of_the_revision() {
 #[test]
 fn services_of_a_cycle_share_a_stage() {
     let mut project = shop();
-    project.dependencies.insert("api".into(), vec!["web".into()]);
+    project.dependencies.insert("api".into(), vec!["db".into(), "web".into()]);
 
     let command = plan(&request(STOP, &ALL), &project).unwrap();
 

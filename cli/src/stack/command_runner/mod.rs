@@ -21,15 +21,17 @@ use swarm_client::{
     connect::ANSWER_BYTES_MAX,
     convergence::{POLL_TIMEOUT, within},
     object::node,
-    pace::poll_pause,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 use tonic::{Code, transport::Channel};
 
 pub(super) use self::{manner::with_manner, progress::CommandProgress};
 use super::objects;
 use crate::remnants::EarlierTasks;
 use crate::text;
+
+/// The least time from one question about a command to the next. The leader itself waits longer for the command's end.
+const COMMAND_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -156,16 +158,15 @@ async fn follow(
         within(POLL_TIMEOUT, async { Ok(leader.get_command(request.clone()).await?) }).await
     };
 
-    let began = Instant::now();
-    let mut last_poll = began.elapsed();
+    let mut polls = interval(COMMAND_POLL_INTERVAL);
+    polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     while command.state() == State::Running {
         progress.show(&command)?;
-        sleep(poll_pause(began.elapsed(), last_poll)).await;
+        polls.tick().await;
 
-        let poll_began = Instant::now();
         let answer = client.until_answered(&poll).await;
         command = answer.map_err(|error| explain_end_of_wait(error, &command))?.into_inner();
-        last_poll = poll_began.elapsed();
     }
     Ok(command)
 }

@@ -1,20 +1,24 @@
 //! `swarm.v1.Projects`: returns the stored commands of Compose projects, says which volumes they protect, and asks the nodes about
 //! their images and tasks.
 
+use std::time::Duration;
+
 use actors_manager::{
     control::Error, project_commands::logic::submit::find,
     stacks::logic::data_record::protecting_projects,
 };
+use actors_state::store::Store;
 use protocol::{
     image_volume::{PATHS_MAX, is_usable_path},
     remedy,
     swarm::{
         FindImagesRequest, FindImagesResponse, FindProtectedVolumesRequest,
         FindProtectedVolumesResponse, GetCommandRequest, ImagePull, LocateImageRequest,
-        LocateImageResponse, PlacedTasks, ProjectCommand, PullImageRequest,
+        LocateImageResponse, PlacedTasks, ProjectCommand, PullImageRequest, project_command::State,
         projects_server::Projects,
     },
 };
+use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use super::{
@@ -31,6 +35,9 @@ const TASKS_MAX: usize = 10_000;
 const IMAGE_NAME_BYTES_MAX: usize = 1024;
 const CREDENTIAL_BYTES_MAX: usize = 64 * 1024;
 
+/// How long `GetCommand` waits for the end of a running command, which its caller then learns without delay.
+const COMMAND_END_TIMEOUT: Duration = Duration::from_millis(250);
+
 fn check_count(count: usize, limit: usize, noun: &str) -> Result<(), Status> {
     if count > limit {
         return Err(Status::invalid_argument(format!("ask for at most {limit} {noun} at once")));
@@ -45,6 +52,17 @@ pub(super) fn unknown_command(project: &str) -> Error {
     ))
 }
 
+/// Waits until a command has ended, or is gone.
+async fn await_end(store: &Store, project: &str, id: &str) {
+    loop {
+        let view = store.view();
+        if find(&view, project, id).is_none_or(|command| command.state() != State::Running) {
+            return;
+        }
+        store.watch_cache().changed(view.index()).await;
+    }
+}
+
 #[tonic::async_trait]
 impl Projects for LocalVolumeService {
     async fn get_command(
@@ -52,6 +70,8 @@ impl Projects for LocalVolumeService {
         request: Request<GetCommandRequest>,
     ) -> Result<Response<ProjectCommand>, Status> {
         let GetCommandRequest { project, id } = request.into_inner();
+        timeout(COMMAND_END_TIMEOUT, await_end(&self.control.store(), &project, &id)).await.ok();
+
         let stored = find(&self.control.read().await?, &project, &id);
 
         checked(stored.ok_or_else(|| unknown_command(&project))).map(Response::new)
