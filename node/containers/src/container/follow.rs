@@ -235,7 +235,7 @@ impl TaskContainer {
         if self.is_interrupted(container) {
             return Err(ExecutorError::Failed(INTERRUPTED.into()));
         }
-        if self.event_history().has_ended_with_engine(self.is_expected_to_finish()) {
+        if self.history_of_run(container).has_ended_with_engine(self.is_expected_to_finish()) {
             return Err(ExecutorError::Failed(ENGINE_STOPPED.into()));
         }
         Ok(())

@@ -11,7 +11,7 @@ use super::{
     TaskContainer, destroyed, follow::LOOK_INTERVAL, runs::KnownRun, steps::Occasion,
     unhealthy::mounts_data,
 };
-use crate::{engine::EngineAddress, observed_container::ObservedContainer};
+use crate::{engine::EngineAddress, networks::ids_by_name, observed_container::ObservedContainer};
 
 /// How long after the exit of a container the engine may report that a `docker stop` has caused it.
 const STOP_EVENT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -65,6 +65,7 @@ impl TaskContainer {
         self.leave_traffic();
 
         let mut events = None;
+        let mut network_removals = self.node.events.network_removals();
         // A daemon that has just started may have deleted the networks of the container.
         let mut has_inputs = self.runs.present.get() != KnownRun::Nothing;
         let mut last_engine_start = self.engine_start_time();
@@ -91,9 +92,30 @@ impl TaskContainer {
                 last_engine_start = engine_start;
             }
 
+            // No failure is final, because a successor would start beside an operator who is restoring files.
+            let restored = self.restore_lost_networks(&container).await;
+            restored.map_err(|error| ExecutorError::Temporary(error.to_string()))?;
+
             let subscribe = || self.node.events.subscribe(&container.status.container_id);
-            timeout(LOOK_INTERVAL, events.get_or_insert_with(subscribe).changed()).await.ok();
+            tokio::select! {
+                biased;
+                _ = network_removals.changed() => {}
+                _ = timeout(LOOK_INTERVAL, events.get_or_insert_with(subscribe).changed()) => {}
+            }
         }
+    }
+
+    /// Connects a stopped container again if the engine has pruned one of its networks, or this node has replaced one.
+    async fn restore_lost_networks(
+        &self,
+        container: &ObservedContainer,
+    ) -> Result<(), ExecutorError> {
+        let Some(endpoints) = &container.settings.endpoints else { return Ok(()) };
+
+        if !endpoints.are_all_present(&ids_by_name(&self.node.engine).await?) {
+            Box::pin(self.run_start_steps(Occasion::Standby, container)).await?;
+        }
+        Ok(())
     }
 
     /// Whether the engine has started since the container ended, as it does in a reboot.

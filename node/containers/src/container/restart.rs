@@ -14,6 +14,7 @@ use protocol::{
 use super::{TaskContainer, destroyed, runs::KnownRun, steps::Occasion};
 use crate::{
     CALL_TIMEOUT,
+    engine::event_history::EventHistory,
     observed_container::{ContainerPhase, ObservedContainer},
 };
 
@@ -90,11 +91,17 @@ impl TaskContainer {
         Ok(RunOrigin::Cluster)
     }
 
+    /// Returns the events of the run of a container that has ended.
+    pub(super) fn history_of_run(&self, container: &ObservedContainer) -> EventHistory {
+        match (container.started, container.finished) {
+            (Some(started), Some(finished)) => self.event_history().of_run(started, finished),
+            (None, _) | (_, None) => self.event_history(),
+        }
+    }
+
     /// Records the cause of an exit.
     async fn observe_exit(&self, container: &ObservedContainer) {
-        if self.obeys_operator(container)
-            && self.event_history().of_run(container.started).is_signalled()
-        {
+        if self.obeys_operator(container) && self.history_of_run(container).is_signalled() {
             self.await_stop_event(container).await;
         }
 
@@ -107,7 +114,7 @@ impl TaskContainer {
     /// Returns why a container has ended. `None` ends the task: that follows `docker kill`, and `docker stop` of a
     /// container without data.
     fn cause_of_exit(&self, container: &ObservedContainer) -> Option<Cause> {
-        let history = self.event_history().of_run(container.started);
+        let history = self.history_of_run(container);
         if history.has_ended_with_engine(self.is_expected_to_finish()) {
             return Some(Cause::Interruption);
         }

@@ -24,7 +24,7 @@ pub(crate) struct EventHistory {
     /// Whether the stream has ended since the container was last seen running.
     has_gap: bool,
     last_signal_at: Option<Instant>,
-    /// When the engine has sent that signal, by its own clock, in Unix nanoseconds.
+    /// When the engine sent that signal, by its own clock, in Unix nanoseconds.
     signal_time: Option<i64>,
     /// Whether the engine has reported the end of a `docker stop`. That event can precede the exit or follow it.
     has_stop_event: bool,
@@ -49,13 +49,16 @@ impl EventHistory {
         self.signal_time = unix_nanos;
     }
 
-    /// Returns what concerns the run that began at `started`. A new stream may be halfway through the events of earlier runs.
-    pub(crate) fn of_run(self, started: Option<OffsetDateTime>) -> Self {
-        let times = self.signal_time.zip(started);
-        let is_of_earlier_run =
-            times.is_some_and(|(signal, start)| i128::from(signal) < start.unix_timestamp_nanos());
+    /// Returns the history of one run that has ended. A new stream may be halfway through the events of earlier runs.
+    pub(crate) fn of_run(self, started: OffsetDateTime, finished: OffsetDateTime) -> Self {
+        let is_clock_set_back = finished < started;
+        let precedes_start =
+            self.signal_time.is_some_and(|time| i128::from(time) < started.unix_timestamp_nanos());
 
-        if is_of_earlier_run { Self { has_gap: self.has_gap, ..Self::default() } } else { self }
+        if precedes_start && !is_clock_set_back {
+            return Self { has_gap: self.has_gap, ..Self::default() };
+        }
+        self
     }
 
     pub(crate) fn record_exit(&mut self) {
@@ -143,17 +146,28 @@ mod tests {
         assert!(!history.is_stopped() && !history.is_stopped_on_request());
     }
 
-    #[test]
-    fn stop_before_the_start_of_a_run_does_not_concern_that_run() {
+    fn time(seconds: i64) -> OffsetDateTime {
+        OffsetDateTime::from_unix_timestamp(seconds).unwrap()
+    }
+
+    fn stopped_at_second_5() -> EventHistory {
         let mut history = EventHistory::default();
         history.record_signal();
         history.set_signal_time(Some(5_000_000_000));
         history.record_exit();
         history.record_stop_event();
+        history
+    }
 
-        let started = |seconds| OffsetDateTime::from_unix_timestamp(seconds).ok();
-        assert!(history.of_run(started(4)).is_stopped_on_request());
-        assert!(!history.of_run(started(6)).is_signalled());
+    #[test]
+    fn stop_before_the_start_of_a_run_does_not_concern_that_run() {
+        assert!(stopped_at_second_5().of_run(time(4), time(6)).is_stopped_on_request());
+        assert!(!stopped_at_second_5().of_run(time(6), time(7)).is_signalled());
+    }
+
+    #[test]
+    fn stop_counts_although_the_clock_was_set_back_during_the_run() {
+        assert!(stopped_at_second_5().of_run(time(3600), time(6)).is_stopped_on_request());
     }
 
     /// A daemon that starts gets the events of both runs at once.

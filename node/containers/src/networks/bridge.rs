@@ -1,12 +1,13 @@
 //! Creates the engine's network on the gateway bridge, also again after `docker network prune`. Routers need that network
 //! although no container is in it: the engine then keeps them from its other bridges, and tells firewalld of the bridge.
 
-use std::{future::pending, rc::Rc};
+use std::{future::pending, rc::Rc, time::Duration};
 
 use actors_agent::agent::traits::ExecutorError;
 use bollard::models::{Ipam, IpamConfig, Network};
 use ipnet::Ipv4Net;
 use network::{GATEWAY, NodeNetwork, engine_range};
+use tokio::time::timeout;
 
 use super::{EngineNetworks, gateway, list};
 use crate::{
@@ -15,6 +16,9 @@ use crate::{
     plan::{BRIDGE_NAME_OPTION, gateway_request},
     read,
 };
+
+/// How long the next attempt waits after the engine has refused the network, unless a network is removed earlier.
+const REFUSAL_DELAY: Duration = Duration::from_secs(60);
 
 impl EngineNetworks {
     /// Creates the bridge, and returns the addresses for a new network on it; `None` lets the engine choose them. `previous` is
@@ -90,7 +94,12 @@ pub(crate) async fn keep_gateway(node: Rc<NodeEngine>) {
         removals.changed().await.expect("the node has the sender");
         while let Err(error) = restore_gateway(&node, machine.await_smallest_mtu().await).await {
             tracing::warn!(%error, "network swarm_gateway not restored, retrying");
-            node.await_engine().await;
+            if matches!(error, ExecutorError::Failed(_)) {
+                // The usual cause is another network with its name or its subnet.
+                timeout(REFUSAL_DELAY, removals.changed()).await.ok();
+            } else {
+                node.await_engine().await;
+            }
         }
     }
 }

@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::{
     engine::answers::items,
     networks::network_step::id_in_cluster,
-    plan::{GATEWAY_SORTED_FIRST, INTERFACE_SETTINGS_SINCE, NETWORK_LABEL, ROUTER_LABEL},
+    plan::{GATEWAY_SORTED_FIRST, INTERFACE_SETTINGS_SINCE, NETWORK_LABEL, has_router},
 };
 
 /// Returns the engine's network for the gateway bridge.
@@ -25,8 +25,7 @@ pub(crate) fn find(present: &[Network]) -> Option<&Network> {
 
 /// Whether the engine knows a network as that of a router with a way out.
 pub(crate) fn is_routed_out(network: &Network) -> bool {
-    let labels = network.labels.as_ref();
-    labels.is_some_and(|labels| labels.contains_key(ROUTER_LABEL)) && network.internal != Some(true)
+    has_router(&network.labels) && network.internal != Some(true)
 }
 
 /// Whether an engine prefers the gateway bridge with this name to every router. It forwards ports in host mode only then.
@@ -46,9 +45,7 @@ pub(crate) fn fit_requests(
 
     let mut requests = wanted.to_vec();
     for request in &mut requests {
-        let is_router =
-            request.labels.as_ref().is_some_and(|labels| labels.contains_key(ROUTER_LABEL));
-        if is_router && !outranks_routers(name, version) {
+        if has_router(&request.labels) && !outranks_routers(name, version) {
             request.internal = Some(true);
         } else if is_request_for_gateway(request) {
             name.clone_into(&mut request.name);
@@ -126,6 +123,7 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+    use crate::plan::ROUTER_LABEL;
 
     const OLD_ENGINE: ClientVersion = ClientVersion { major_version: 1, minor_version: 41 };
 

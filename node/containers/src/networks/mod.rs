@@ -1,4 +1,4 @@
-//! Creates the networks of containers, replaces outdated ones, and removes those that no container needs.
+//! Creates the networks of containers, and replaces outdated ones.
 //!
 //! The gateway bridge is the network through which routers and containers reach the outside. An attachment
 //! is a task that reserves an address for a container that a user runs directly.
@@ -9,6 +9,7 @@ pub(crate) mod network_step;
 mod of_compose;
 mod outdated;
 pub(crate) mod overlay;
+mod unused;
 
 use std::{
     cell::{Cell, RefCell},
@@ -27,14 +28,14 @@ use ipnet::Ipv4Net;
 use network::NodeNetwork;
 use protocol::remedy;
 use serde_json::Value;
-use tokio::sync::{OwnedRwLockReadGuard, RwLock};
+use tokio::sync::{Mutex, OwnedRwLockReadGuard, RwLock};
 
 use crate::{
     CALL_TIMEOUT,
     engine::answers::{self, accepted, items, pairs},
     engine::{Engine, EngineError},
-    networks::network_step::{NetworkStep, id_in_cluster, is_created_by, network_step},
-    plan::{GatewayUse, NODE_LABEL, ROUTER_LABEL, is_gateway},
+    networks::network_step::{NetworkStep, id_in_cluster, network_step},
+    plan::{GatewayUse, NODE_LABEL},
     read,
 };
 
@@ -89,6 +90,9 @@ pub(crate) struct EngineNetworks {
     /// Shared by containers while they are created, and held exclusively to create and remove
     /// networks. Engines before version 25 create a second network of the same name on request.
     lock: Arc<RwLock<()>>,
+    /// Held by the one task that may wait for the exclusive lock to create networks. Other replicas need the same
+    /// networks, and would each keep all containers waiting.
+    creator: Mutex<()>,
     /// Has the same kind of lock for all nodes of the machine.
     machine: Option<NodeNetwork>,
     /// The subnet of the gateway bridge, if the operator has set it.
@@ -104,6 +108,7 @@ impl EngineNetworks {
     pub(crate) fn new(machine: Option<NodeNetwork>, gateway_subnet: Option<Ipv4Net>) -> Self {
         Self {
             lock: Arc::default(),
+            creator: Mutex::default(),
             machine,
             gateway_subnet,
             has_warned: Cell::default(),
@@ -149,7 +154,7 @@ impl EngineNetworks {
         // Usually all networks exist, and a shared lock is enough.
         let ensured = match self.find_all(engine, node_id, wanted).await? {
             Some(found) => found,
-            None => self.create_all(engine, node_id, project, wanted).await?,
+            None => self.create_in_turn(engine, node_id, project, wanted).await?,
         };
         if gateway::find(&ensured.networks).is_some() {
             self.await_ways_out().await?;
@@ -174,6 +179,22 @@ impl EngineNetworks {
             && self.replaceable_gateway(engine, &wanted, &present, version).await.is_none()
             && self.replaceable_routers(engine, &wanted, &present).await.is_empty();
         Ok(is_complete.then(|| EnsuredNetworks::new(shared, &wanted, present)))
+    }
+
+    /// Creates the wanted networks, unless an earlier task has created them.
+    async fn create_in_turn(
+        &self,
+        engine: &Engine,
+        node_id: &str,
+        project: &str,
+        wanted: &[NetworkCreateRequest],
+    ) -> Result<EnsuredNetworks, ExecutorError> {
+        let _turn = self.creator.lock().await;
+
+        match self.find_all(engine, node_id, wanted).await? {
+            Some(found) => Ok(found),
+            None => self.create_all(engine, node_id, project, wanted).await,
+        }
     }
 
     /// Replaces the outdated networks among the wanted ones, and creates the missing ones.
@@ -210,65 +231,6 @@ impl EngineNetworks {
         // Both locks become shared. For the file, taking a shared lock replaces the exclusive lock.
         let machine = machine.filter(|file| file.try_lock_shared().is_ok());
         Ok(EnsuredNetworks::new((exclusive.downgrade(), machine), &wanted, present))
-    }
-
-    /// Returns the engine's IDs of the `present` networks that no container uses and no task holds. A network
-    /// counts only if this node has created it, or if its ID in the cluster is in `attached_ids`.
-    async fn unused(
-        &self,
-        engine: &Engine,
-        node_id: &str,
-        attached_ids: &[&str],
-        mut present: Vec<Network>,
-    ) -> Result<Vec<String>, EngineError> {
-        let is_ours = |network: &Network| {
-            is_created_by(network, node_id)
-                || id_in_cluster(network).is_some_and(|id| attached_ids.contains(&id))
-        };
-
-        // The gateway bridge comes last, because it stays for the routers that stay.
-        present.sort_by_key(|network| network.name.as_deref().is_some_and(is_gateway));
-
-        let mut unused = Vec::new();
-        let mut has_way_out = false;
-        for network in present {
-            let name = network.name.as_deref().unwrap_or_default();
-            let is_kept =
-                !is_ours(&network) || self.is_held(&network) || (has_way_out && is_gateway(name));
-
-            if is_kept || has_users(engine, &network).await? {
-                has_way_out |= gateway::is_routed_out(&network);
-            } else {
-                unused.extend(network.id);
-            }
-        }
-        Ok(unused)
-    }
-
-    /// Removes the networks of this node that no container uses, not even a container that has yet to start.
-    /// A network whose ID in the cluster is in `attached_ids` is removed even if another node on the same
-    /// engine has created it, because that node could not remove the network while it was in use.
-    pub(crate) async fn remove_unused(
-        &self,
-        engine: &Engine,
-        node_id: &str,
-        attached_ids: &[&str],
-    ) -> Result<(), EngineError> {
-        // The first check takes no lock, because the lock would hold up the creation of containers.
-        let present = list(engine).await?;
-        if !self.has_unused_bridge(&present)
-            && self.unused(engine, node_id, attached_ids, present).await?.is_empty()
-        {
-            return Ok(());
-        }
-
-        let _exclusive = (self.lock.write().await, self.lock_machine(true).await);
-        for id in self.unused(engine, node_id, attached_ids, list(engine).await?).await? {
-            // If the engine refuses, the next removal of a container tries again.
-            remove(engine, &id).await?;
-        }
-
-        self.remove_unused_bridge(engine).await
     }
 }
 
@@ -367,30 +329,6 @@ async fn remove(engine: &Engine, id: &str) -> Result<bool, EngineError> {
     }
 }
 
-/// Whether any container, running or not, needs a network. In an overlay network, a container
-/// without an address does not count, because its next start prepares the network again.
-async fn has_users(engine: &Engine, network: &Network) -> Result<bool, EngineError> {
-    // The search is by name, because a container that has yet to start does not have the ID of the network.
-    let name = network.name.as_deref().unwrap_or_default();
-    let is_overlay =
-        network.labels.as_ref().is_some_and(|labels| labels.contains_key(ROUTER_LABEL));
-    let is_user = |container: &Value| {
-        let endpoint = &container["NetworkSettings"]["Networks"][name];
-        !is_overlay || endpoint["IPAMConfig"]["IPv4Address"].is_string()
-    };
-
-    // One container usually answers the question, and the whole list can be long.
-    let sample = containers_in(engine, name, Some(1)).await?;
-    if sample.is_empty() {
-        return Ok(false);
-    }
-    if sample.iter().any(is_user) {
-        return Ok(true);
-    }
-
-    Ok(containers_in(engine, name, None).await?.iter().any(is_user))
-}
-
 /// Lists up to `limit` containers in a network, including those that do not run.
 async fn containers_in(
     engine: &Engine,
@@ -411,6 +349,12 @@ pub(crate) async fn external_names(engine: &Engine) -> Result<BTreeSet<String>, 
 
     let networks = list(engine).await?.into_iter().filter(is_of_user);
     Ok(networks.filter_map(|network| network.name).collect())
+}
+
+/// Returns the IDs of the engine's networks, by their names.
+pub(crate) async fn ids_by_name(engine: &Engine) -> Result<BTreeMap<String, String>, EngineError> {
+    let networks = list(engine).await?.into_iter();
+    Ok(networks.filter_map(|network| Some((network.name?, network.id?))).collect())
 }
 
 /// Fails for now if the engine lacks one of some networks that only its users create.

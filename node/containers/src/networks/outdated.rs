@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     engine::{Engine, answers},
-    plan::ROUTER_LABEL,
+    plan::has_router,
     read,
 };
 
@@ -65,11 +65,10 @@ impl EngineNetworks {
 }
 
 fn lacks_way_out(network: &Network, wanted: &[NetworkCreateRequest]) -> bool {
-    let is_router = network.labels.as_ref().is_some_and(|labels| labels.contains_key(ROUTER_LABEL));
     let request = wanted.iter().find(|request| network.name.as_ref() == Some(&request.name));
 
     let should_lead_out = request.is_some_and(|request| request.internal == Some(false));
-    is_router && should_lead_out && !is_routed_out(network)
+    has_router(&network.labels) && should_lead_out && !is_routed_out(network)
 }
 
 /// Whether the engine says that no container runs in a network.

@@ -39,6 +39,11 @@ impl ObservedEndpoint {
         }
     }
 
+    /// Whether the container would start in the network that has this ID now. Without an ID, the engine goes by the name.
+    fn leads_to(&self, network_id: &str) -> bool {
+        self.network_id.is_empty() || self.network_id == network_id
+    }
+
     /// Whether the container would start with the `wanted` settings, in the network that has this ID now.
     pub(crate) fn is_current(&self, wanted: &EndpointSettings, network_id: &str) -> bool {
         let address = wanted.ipam_config.as_ref().and_then(|config| config.ipv4_address.as_deref());
@@ -47,7 +52,7 @@ impl ObservedEndpoint {
         let has_priority = self.gateway_priority == wanted.gw_priority.unwrap_or_default()
             || wanted.mac_address.is_some();
 
-        (self.network_id.is_empty() || self.network_id == network_id)
+        self.leads_to(network_id)
             && self.requested_address == address.unwrap_or_default()
             && has_priority
             && aliases.all(|alias| self.aliases.contains(alias))
@@ -68,6 +73,14 @@ impl ObservedEndpoints {
         let networks = container["NetworkSettings"]["Networks"].as_object()?;
         let read = |(name, endpoint): (&String, _)| (name.clone(), ObservedEndpoint::new(endpoint));
         Some(Self(networks.iter().map(read).collect()))
+    }
+
+    /// Whether the engine still has all these networks. `present_ids` are the IDs of its networks, by their names.
+    pub(crate) fn are_all_present(&self, present_ids: &BTreeMap<String, String>) -> bool {
+        let is_present = |(name, endpoint): (&String, &ObservedEndpoint)| {
+            present_ids.get(name).is_some_and(|id| endpoint.leads_to(id))
+        };
+        self.0.iter().all(is_present)
     }
 
     /// Whether the engine knows the router of a network as a way out of the running container.

@@ -62,7 +62,7 @@ pub(super) use self::{
         Routers, container_networks, has_overlays, joins_host, network_name, network_names,
     },
     options::device_mapping,
-    overlays::{BRIDGE_NAME_OPTION, INGRESS_LABEL, gateway_request},
+    overlays::{BRIDGE_NAME_OPTION, INGRESS_LABEL, gateway_request, has_router},
     payloads::payload_mounts,
     resources::resources,
     unsupported_container::UnsupportedContainer,

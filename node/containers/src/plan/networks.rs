@@ -15,7 +15,7 @@ use super::{
     NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, UnsupportedContainer, compose, flag,
     gateway_use::{CLUSTER_BRIDGE_PRIORITY, GATEWAY_PRIORITY, GatewayUse, is_open},
     list, map,
-    overlays::{ROUTER_LABEL, gateway_request, router_request},
+    overlays::{gateway_request, has_router, router_request},
     text,
 };
 
@@ -179,8 +179,7 @@ impl ContainerNetworks {
 
         let is_router = |name: &str| {
             let request = self.created.iter().find(|request| request.name == name);
-            let labels = request.and_then(|request| request.labels.as_ref());
-            labels.is_some_and(|labels| labels.contains_key(ROUTER_LABEL))
+            request.is_some_and(|request| has_router(&request.labels))
         };
         for (name, endpoint) in &mut self.endpoints {
             endpoint.gw_priority = match name.as_str() {

@@ -1,6 +1,6 @@
 //! Translates overlay networks into the engine's networks that lead to their routers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest};
 use network::{GATEWAY, RouterLink, TaskAddress};
@@ -21,6 +21,11 @@ const PREFIX_OPTION: &str = "com.docker.network.container_iface_prefix";
 pub(crate) const BRIDGE_NAME_OPTION: &str = "com.docker.network.bridge.name";
 
 const ETHERNET_MTU: u32 = 1500;
+
+/// Whether a network with these labels leads to a router.
+pub(crate) fn has_router(labels: &Option<HashMap<String, String>>) -> bool {
+    labels.as_ref().is_some_and(|labels| labels.contains_key(ROUTER_LABEL))
+}
 
 fn labels(id: &str, node_id: &str) -> BTreeMap<String, String> {
     let labels = [(OWNER_LABEL, OWNER), (NODE_LABEL, node_id), (NETWORK_LABEL, id)];

@@ -22,8 +22,8 @@ use crate::{
     response,
 };
 
-/// How many containers of a list are inspected at once for their ports, and for how long in all. The engine does not show a
-/// container that hangs, which must not hold up the list.
+/// How many containers of a list are inspected at once for their ports, and for how long in all. The engine does not answer
+/// the inspection of a hung container, which must not hold up the list.
 const INSPECTIONS_MAX: usize = 8;
 const INSPECTIONS_TIMEOUT: Duration = Duration::from_secs(3);
 

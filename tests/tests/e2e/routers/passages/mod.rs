@@ -37,6 +37,7 @@ fn routers_are_the_way_out_and_the_entrance_of_containers() {
     deleted_links_return(&server);
     traffic_continues_without_the_daemon_and_after_a_prune(&mut server);
     bridges_of_the_engine_stay_out_of_reach(&server);
+    container_that_an_operator_has_stopped_starts_after_a_prune(&server);
 
     server.compose("down");
     await_clean(&server.network, SERVER, &server.engine);
@@ -171,6 +172,17 @@ fn await_gateway_network(server: &Server) {
         let networks = server.engine.docker("network ls");
         require(networks.contains("swarm_gateway"), networks)
     });
+}
+
+fn container_that_an_operator_has_stopped_starts_after_a_prune(server: &Server) {
+    let container = server.container("other");
+    server.engine.docker(&format!("stop {container}"));
+    let pruned = server.engine.docker("network prune --force");
+    assert!(pruned.contains("shop_apart"), "{pruned}");
+
+    eventually("a start", || server.engine.try_docker(&format!("start {container}")));
+
+    eventually("a way out", || require(server.reaches_outside("other"), String::new()));
 }
 
 fn bridges_of_the_engine_stay_out_of_reach(server: &Server) {

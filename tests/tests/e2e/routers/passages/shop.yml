@@ -26,10 +26,14 @@ services:
   other:
     <<: *server
     networks: [apart]
+    volumes: ["data:/data"]
 
 networks:
   inside: {internal: true}
   apart:
+
+volumes:
+  data:
 
 configs:
   client:
