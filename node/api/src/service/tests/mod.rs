@@ -13,6 +13,7 @@ mod limits;
 mod log_broker;
 mod members;
 mod port;
+mod projects;
 mod proxy;
 mod updates;
 mod watch;

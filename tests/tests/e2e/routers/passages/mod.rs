@@ -1,5 +1,6 @@
 //! A container has only the networks that its file names. Their routers are its way out, and the entrance for its ports.
 
+mod plain_containers;
 mod seaweedfs;
 mod server;
 mod upgrade;
@@ -33,6 +34,7 @@ fn routers_are_the_way_out_and_the_entrance_of_containers() {
     internal_network_has_an_entrance_but_no_way_out(&server);
     networks_stay_apart(&server);
     container_with_a_port_in_host_mode_finds_its_overlay_address_first(&server);
+    bridge_does_not_reach_the_loopback_of_a_container(&server);
     rules_of_the_manual_let_containers_through(&server);
     deleted_links_return(&server);
     traffic_continues_without_the_daemon_and_after_a_prune(&mut server);
@@ -117,6 +119,12 @@ fn container_with_a_port_in_host_mode_finds_its_overlay_address_first(server: &S
     assert_eq!(server.listed_addresses("private")[0], address);
     assert_eq!(server.routed_address("private"), address);
     assert!(server.reaches_outside("private"));
+}
+
+fn bridge_does_not_reach_the_loopback_of_a_container(server: &Server) {
+    let links = server.shell("private", "grep -l 1 /proc/sys/net/ipv4/conf/*/route_localnet");
+
+    assert_eq!(links, "/proc/sys/net/ipv4/conf/eth0/route_localnet");
 }
 
 fn rules_of_the_manual_let_containers_through(server: &Server) {

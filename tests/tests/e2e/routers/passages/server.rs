@@ -33,8 +33,15 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Starts a server whose firewall forwards nothing, and deploys the project.
+    /// Starts a server, and deploys the project.
     pub(super) fn start(version: Version) -> Self {
+        let server = Self::start_empty(version);
+        server.compose("up -d --wait --resolve-image never");
+        server
+    }
+
+    /// Starts a server whose firewall forwards nothing.
+    pub(super) fn start_empty(version: Version) -> Self {
         let network = Arc::new(Network::of(2));
         let engine = Engine::on(&network, SERVER);
         network.run(SERVER, "sysctl -w net.ipv4.conf.all.rp_filter=1");
@@ -50,9 +57,7 @@ impl Server {
         manager.install(&version.program("swarmd"));
         manager.launch();
 
-        let server = Self { manager, engine, network, version };
-        server.compose("up -d --wait --resolve-image never");
-        server
+        Self { manager, engine, network, version }
     }
 
     /// Runs a command of the project, and returns its standard output.
