@@ -9,6 +9,7 @@ pub(crate) mod network_step;
 mod of_compose;
 mod outdated;
 pub(crate) mod overlay;
+mod stuck;
 mod unused;
 
 use std::{
@@ -225,62 +226,67 @@ impl EngineNetworks {
             if gateway::is_request_for_gateway(request) && gateway::find(&present).is_none() {
                 request.ipam = self.prepare_bridge(engine, previous_subnet).await?;
             }
-            present = create_if_missing(engine, node_id, project, request).await?;
+            present = self.create_if_missing(engine, node_id, project, request).await?;
         }
 
         // Both locks become shared. For the file, taking a shared lock replaces the exclusive lock.
         let machine = machine.filter(|file| file.try_lock_shared().is_ok());
         Ok(EnsuredNetworks::new((exclusive.downgrade(), machine), &wanted, present))
     }
-}
 
-/// Creates the wanted network unless it exists, after removing earlier networks with its name. The
-/// networks are listed again after each step, because other daemons may share the engine. Returns the last list.
-async fn create_if_missing(
-    engine: &Engine,
-    node_id: &str,
-    project: &str,
-    wanted: &NetworkCreateRequest,
-) -> Result<Vec<Network>, ExecutorError> {
-    let name = &wanted.name;
-    let mut refusal = None;
-    for _ in 0..STEPS_MAX {
-        let present = list(engine).await?;
-        let of_compose = of_compose::replaceable(engine, project, wanted, &present).await?;
-        let step = if of_compose.is_empty() {
-            network_step(wanted, &present, node_id)
-        } else {
-            NetworkStep::RemoveOne(of_compose)
-        };
+    /// Creates the wanted network unless it exists, after removing earlier networks with its name. The
+    /// networks are listed again after each step, because other daemons may share the engine. Returns the last list.
+    async fn create_if_missing(
+        &self,
+        engine: &Engine,
+        node_id: &str,
+        project: &str,
+        wanted: &NetworkCreateRequest,
+    ) -> Result<Vec<Network>, ExecutorError> {
+        let name = &wanted.name;
+        let mut refusal = None;
+        for _ in 0..STEPS_MAX {
+            let present = list(engine).await?;
+            let of_compose = of_compose::replaceable(engine, project, wanted, &present).await?;
+            let step = if of_compose.is_empty() {
+                network_step(wanted, &present, node_id)
+            } else {
+                NetworkStep::RemoveOne(of_compose)
+            };
 
-        match step {
-            NetworkStep::Join => return Ok(present),
-            NetworkStep::Create => {
-                // If the last creation was refused and the network is still missing, the refusal is final.
-                refusal.map_or(Ok(()), Err)?;
-                let create = |docker: Docker| async move {
-                    accepted(docker.create_network(wanted.clone()).await)
-                };
-                // A refusal is no failure yet: another daemon on this machine may have just created
-                // the network.
-                refusal = engine.call(CALL_TIMEOUT, create).await.err();
-            }
-            NetworkStep::RemoveOne(ids) => {
-                if !remove_one(engine, &ids).await? {
+            match step {
+                NetworkStep::Join => return Ok(present),
+                NetworkStep::Create => {
+                    // If the last creation was refused and the network is still missing, the refusal is final.
+                    refusal.map_or(Ok(()), Err)?;
+                    let create = |docker: Docker| async move {
+                        accepted(docker.create_network(wanted.clone()).await)
+                    };
+                    // A refusal is no failure yet: another daemon on this machine may have just created
+                    // the network.
+                    refusal = engine.call(CALL_TIMEOUT, create).await.err();
+                }
+                NetworkStep::RemoveOne(ids) => {
+                    if remove_one(engine, &ids).await? {
+                        continue;
+                    }
+                    if self.reuse_stuck(engine, node_id, wanted, &present).await? {
+                        return Ok(present);
+                    }
                     break;
                 }
-            }
-            NetworkStep::Refuse => {
-                return Err(ExecutorError::Failed(format!(
-                    "the engine has another network named {name}: remove it with \
+                NetworkStep::Refuse => {
+                    return Err(ExecutorError::Failed(format!(
+                        "the engine has another network named {name}: remove it with \
                      `docker network rm`, or give the network of the cluster another name; to \
                      join the engine's network instead, remove that of the cluster, and declare \
                      it as external"
-                )));
+                    )));
+                }
             }
         }
+        Err(ExecutorError::Temporary(describe_wait(engine, node_id, name).await))
     }
-    Err(ExecutorError::Temporary(describe_wait(engine, node_id, name).await))
 }
 
 /// Says why a task waits for the removal of an earlier network. The agent stops its own containers, but only an
@@ -288,7 +294,11 @@ async fn create_if_missing(
 async fn describe_wait(engine: &Engine, node_id: &str, network: &str) -> String {
     let problem = format!("an earlier network named {network} is still in use on the engine");
 
-    let containers = containers_in(engine, network, None).await.unwrap_or_default();
+    let Ok(containers) = containers_in(engine, network, None).await else { return problem };
+    if containers.is_empty() {
+        return format!("{problem}: if that lasts, restart Docker on the node of this task");
+    }
+
     let strays: Vec<_> = containers
         .iter()
         .filter(|container| container["State"] == "running")

@@ -72,7 +72,7 @@ fn lacks_way_out(network: &Network, wanted: &[NetworkCreateRequest]) -> bool {
 }
 
 /// Whether the engine says that no container runs in a network.
-async fn is_idle(engine: &Engine, network: &Network) -> bool {
+pub(super) async fn is_idle(engine: &Engine, network: &Network) -> bool {
     let target = format!("/networks/{}", network.id.as_deref().unwrap_or_default());
     let Ok(inspected) = read(engine, |docker| answers::get(docker, &target)).await else {
         return false;

@@ -1,6 +1,6 @@
 //! Translates overlay networks into the engine's networks that lead to their routers.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest};
 use network::{GATEWAY, RouterLink, TaskAddress};
@@ -23,7 +23,8 @@ pub(crate) const BRIDGE_NAME_OPTION: &str = "com.docker.network.bridge.name";
 const ETHERNET_MTU: u32 = 1500;
 
 /// Whether a network with these labels leads to a router.
-pub(crate) fn has_router(labels: &Option<HashMap<String, String>>) -> bool {
+#[expect(clippy::disallowed_types, reason = "the models of bollard have this type")]
+pub(crate) fn has_router(labels: &Option<std::collections::HashMap<String, String>>) -> bool {
     labels.as_ref().is_some_and(|labels| labels.contains_key(ROUTER_LABEL))
 }
 

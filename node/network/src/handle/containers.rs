@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, io, net::SocketAddr, time::Duration};
 
 use actors_agent::agent::traits::WantedNetworks;
+use nix::net::if_::if_nametoindex;
 use tokio::time::timeout;
 
 use super::NodeNetwork;
@@ -125,6 +126,18 @@ impl NodeNetwork {
         let name =
             if router.has_alias { link_alias(router.link) } else { link_name(settings.vxlan_id) };
         Ok(RouterLink { name, identity, mtu: settings.mtu, is_indirect: false })
+    }
+
+    /// Whether two names are those of one link of the host.
+    pub fn is_same_link(&self, one: &str, other: &str) -> bool {
+        if_nametoindex(one).is_ok_and(|index| if_nametoindex(other) == Ok(index))
+    }
+
+    /// Gives the link of a router a further name, unless a link has that name.
+    pub async fn add_link_name(&self, link: &str, name: &str) -> io::Result<()> {
+        let link = link.to_owned();
+        let name = name.to_owned();
+        blocking(move || router::add_link_name(&link, &name)).await
     }
 
     /// Adds the routes and rules of a container that has started. A repetition changes nothing.

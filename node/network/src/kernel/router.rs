@@ -87,6 +87,10 @@ pub(crate) fn link_alias(index: u32) -> String {
     format!("sw-{:.6}{:x}", boot_id(), index & 0xff_ffff)
 }
 
+pub(crate) fn add_link_name(link: &str, name: &str) -> io::Result<()> {
+    Netlink::route()?.add_alias(link, name)
+}
+
 /// Gives the router in a namespace a plan. Only the difference to `before` is applied, unless `is_repair`
 /// asks for a comparison with the kernel. `wireguard` is the namespace for an encrypted tunnel.
 pub(crate) fn apply(
