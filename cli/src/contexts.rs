@@ -38,6 +38,15 @@ pub(crate) enum Command {
         #[arg(long, value_enum, default_value = "table")]
         format: Format,
     },
+    /// Delete a saved context; the cluster is not changed
+    Rm {
+        /// Name of a saved context
+        #[arg(value_parser = parse_name)]
+        name: String,
+        /// Delete the context even if it has the key of an operator, which cannot be shown again
+        #[arg(short, long)]
+        force: bool,
+    },
     /// Choose the context for commands that name neither a context nor a socket
     Use {
         /// Name of a saved context
@@ -137,20 +146,48 @@ fn write(path: &Path, text: &str) -> Result<(), Error> {
 pub(crate) fn run(command: Command) -> Result<(), Error> {
     match command {
         Command::Ls { format } => list(format),
-        Command::Use { name: None, .. } => {
-            set_default(None)?;
-            text::print_line("Commands now use the control socket of this machine.")
-        }
+        Command::Rm { name, force } => remove(&name, force),
+        Command::Use { name: None, .. } => use_local_socket(),
         Command::Use { name: Some(name), .. } => {
-            if !file_of(&name)?.exists() {
-                let text = format!("there is no context {name}: `swarmctl context ls` lists them");
-                return Err(Error::Failed(text));
-            }
+            existing_file_of(&name)?;
 
             set_default(Some(&name))?;
             text::print_line(format!("Commands now use the context {name}."))
         }
     }
+}
+
+fn existing_file_of(name: &str) -> Result<PathBuf, Error> {
+    let path = file_of(name)?;
+    if !path.exists() {
+        let text = format!("there is no context {name}: `swarmctl context ls` lists them");
+        return Err(Error::Failed(text));
+    }
+    Ok(path)
+}
+
+fn remove(name: &str, force: bool) -> Result<(), Error> {
+    let path = existing_file_of(name)?;
+    if read_ssh(&path).is_none() && !force {
+        return Err(Error::Failed(format!(
+            "the context {name} may have the only copy of an operator's key: add --force to delete it"
+        )));
+    }
+
+    fs::remove_file(&path).map_err(|error| {
+        Error::Failed(format!("cannot delete {}: {}", path.display(), reason(&error)))
+    })?;
+    text::print_line(format!("Deleted the context {name}."))?;
+
+    if default_name()?.as_deref() == Some(name) {
+        use_local_socket()?;
+    }
+    Ok(())
+}
+
+fn use_local_socket() -> Result<(), Error> {
+    set_default(None)?;
+    text::print_line("Commands now use the control socket of this machine.")
 }
 
 fn list(format: Format) -> Result<(), Error> {

@@ -48,7 +48,7 @@ make_blank() {
 
 add_server() {
     swarmctl node add --use --encrypt-networks "${package_flags[@]}" $SERVER
-    machine run 'systemctl is-enabled swarmd && systemctl is-active swarmd docker && command -v nft restic rclone'
+    machine run 'systemctl is-enabled swarmd && systemctl is-active swarmd docker && command -v docker && command -v nft restic rclone'
 
     prints '"encrypt_networks": true' swarmctl cluster inspect default --format json
 }
@@ -66,7 +66,6 @@ set_up_notifications() {
 }
 
 deploy() {
-    machine run 'DEBIAN_FRONTEND=noninteractive apt-get -qq -y install docker-cli >/dev/null'
     machine run 'tar -C /bin -c busybox | docker import - page'
     echo first-page >"$laptop/shop/site/index.html"
     cat >"$laptop/shop/compose.yaml" <<'END'

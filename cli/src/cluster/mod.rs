@@ -36,7 +36,10 @@ use crate::{
     backup,
     connection::Connection,
     output::{self, CommonFilters, FORMAT_HELP, Format, Listing, docker, json},
-    servers::rebuild::{self, RebuildCluster},
+    servers::{
+        rebuild::{self, RebuildCluster},
+        with_shared_logins,
+    },
     status, text,
 };
 
@@ -119,7 +122,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Join(flags) => membership::join(connection.open_node().await?, flags).await,
         Command::Leave { force } => membership::leave(connection.open_node().await?, force).await,
         Command::JoinToken(arguments) => join_token::print(&mut client.await?, arguments).await,
-        Command::Rebuild(flags) => Box::pin(rebuild::run(flags)).await,
+        Command::Rebuild(flags) => with_shared_logins(rebuild::run(flags)).await,
         Command::Reconnect { manager } => {
             membership::reconnect(connection.open_node().await?, manager).await
         }

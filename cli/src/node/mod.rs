@@ -33,6 +33,7 @@ use crate::{
         add::{self, AddNodes},
         replace::{self, ReplaceNode},
         upgrade::{self, UpgradeNodes},
+        with_shared_logins,
     },
     several::{for_each, show_each},
     task::{self, ps::PsOptions},
@@ -127,9 +128,13 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     let client = connection.open();
     let (nodes, change) = match command {
         Command::Activate { node } => (vec![node], Change::Activate),
-        Command::Add(flags) => return Box::pin(add::run(flags, connection)).await,
-        Command::Replace(flags) => return Box::pin(replace::run(flags, connection)).await,
-        Command::Upgrade(flags) => return Box::pin(upgrade::run(flags, connection)).await,
+        Command::Add(flags) => return with_shared_logins(add::run(flags, connection)).await,
+        Command::Replace(flags) => {
+            return with_shared_logins(replace::run(flags, connection)).await;
+        }
+        Command::Upgrade(flags) => {
+            return with_shared_logins(upgrade::run(flags, connection)).await;
+        }
         Command::Demote { nodes } => (nodes, Change::Demote),
         Command::Drain { node, options } => {
             return drain::run(&mut client.await?, &node, options).await;

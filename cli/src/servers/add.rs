@@ -37,7 +37,7 @@ use crate::{
     after_help = "Example:\n  swarmctl node add --use root@192.0.2.1 root@192.0.2.2 root@192.0.2.3"
 )]
 pub(crate) struct AddNodes {
-    /// Servers, as [USER@]HOST or ssh://[USER@]HOST[:PORT]; a user other than root needs sudo without a password
+    /// Servers, as [USER@]HOST[:PORT]; a user other than root needs sudo without a password
     #[arg(required = true, value_name = "SERVER")]
     servers: Vec<SshDestination>,
     /// Make the saved context the default for later commands

@@ -8,12 +8,12 @@ use std::{
 
 use protocol::random::os_random;
 use protocol::{id::Id, public_address::is_public};
-use swarm_client::{Error, error::reason, ssh::describe_failure};
-use tokio::{
-    io::{AsyncBufReadExt, BufReader},
-    process::Child,
-    time::timeout,
+use swarm_client::{
+    Error,
+    error::reason,
+    ssh::{RunningScript, describe_failure},
 };
+use tokio::{io::AsyncBufReadExt, process::Child, time::timeout};
 
 use super::{
     on_server::{LISTENING, Port},
@@ -153,16 +153,20 @@ impl<'s> Participant<'s> {
         let mut words = vec!["on_server".to_owned(), "listen".to_owned(), self.name.clone()];
         words.extend(ports.map(|port| port.to_string()));
 
-        let mut command = self.server.command(&Vec::from_iter(words.iter().map(String::as_str)));
-        let mut child = command.spawn().map_err(|error| self.server.error(reason(&error)))?;
-
-        let mut lines = BufReader::new(child.stdout.take().expect("it is a pipe")).lines();
-        match timeout(LISTENER_TIMEOUT, lines.next_line()).await {
-            Ok(Ok(Some(line))) if line == LISTENING => Ok(child),
-            Ok(_) => {
-                let output = child.wait_with_output().await?;
-                Err(self.server.error(describe_failure(&output.stderr)))
+        let command = self.server.command(&Vec::from_iter(words.iter().map(String::as_str)));
+        let start = async {
+            let RunningScript { child, output } = RunningScript::start(command).await?;
+            if output.lines().next_line().await.is_ok_and(|line| line.as_deref() == Some(LISTENING))
+            {
+                return Ok(child);
             }
+
+            let ended = child.wait_with_output().await.map_err(|error| reason(&error))?;
+            Err(describe_failure(&ended.stderr))
+        };
+
+        match timeout(LISTENER_TIMEOUT, start).await {
+            Ok(started) => started.map_err(|cause: String| self.server.error(cause)),
             Err(_) => Err(self.server.error("it does not answer")),
         }
     }

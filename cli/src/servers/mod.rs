@@ -13,5 +13,22 @@ pub(crate) mod replace;
 mod saved_context;
 mod saved_state;
 mod server;
+#[cfg(test)]
+mod server_script_tests;
 mod surviving_context;
 pub(crate) mod upgrade;
+
+use swarm_client::{Error, ssh::SharedConnections};
+
+/// Runs one of these commands, which then logs in to each server only once.
+pub(crate) fn with_shared_logins(
+    command: impl Future<Output = Result<(), Error>>,
+) -> impl Future<Output = Result<(), Error>> {
+    // The futures of these commands are large.
+    let command = Box::pin(command);
+
+    async move {
+        let _connections = SharedConnections::begin()?;
+        command.await
+    }
+}

@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use swarm_client::{
     Error,
     error::reason,
-    ssh::{SshDestination, SshTraffic, cluster_id_in, describe_failure, node_id_in},
+    ssh::{SshDestination, cluster_id_in, describe_failure, node_id_in, without_login_output},
 };
 use tokio::{io::AsyncWriteExt, process::Command, time::timeout};
 
@@ -231,8 +231,7 @@ impl Server {
         self.report("uploading swarmd");
 
         let file = package.open()?;
-        let arguments = ["stage", package.kind.name()];
-        let mut command = self.destination.command(SCRIPT, &arguments, SshTraffic::Upload);
+        let mut command = self.command(&["stage", package.kind.name()]);
         command.stdin(file);
 
         let output = self.execute(command).await?;
@@ -272,7 +271,7 @@ impl Server {
     }
 
     pub(super) fn command(&self, arguments: &[&str]) -> Command {
-        self.destination.command(SCRIPT, arguments, SshTraffic::Commands)
+        self.destination.command(SCRIPT, arguments)
     }
 
     async fn execute(&self, mut command: Command) -> Result<Output, Error> {
@@ -283,10 +282,12 @@ impl Server {
         &self,
         step: impl Future<Output = io::Result<Output>>,
     ) -> Result<Output, Error> {
-        match timeout(STEP_TIMEOUT, step).await {
-            Ok(output) => output.map_err(|error| self.error(reason(&error))),
-            Err(_) => Err(self.error("a step has not ended within 30 minutes")),
-        }
+        let Ok(ended) = timeout(STEP_TIMEOUT, step).await else {
+            return Err(self.error("a step has not ended within 30 minutes"));
+        };
+
+        let output = ended.map_err(|error| self.error(reason(&error)))?;
+        without_login_output(output).map_err(|cause| self.error(cause))
     }
 
     pub(super) fn checked(&self, output: &Output) -> Result<String, Error> {

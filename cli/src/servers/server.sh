@@ -1,6 +1,6 @@
 # shellcheck shell=sh
 # What `swarmctl node add`, `node upgrade` and `cluster rebuild` do on a server, as root: the first argument names the step.
-# Each step can be repeated. ssh_preamble.sh has set `certificate` and the variables of /etc/default/swarmd.
+# Each step can be repeated. preamble.sh of the client has set `certificate` and the variables of /etc/default/swarmd.
 set -eu
 
 staged=/usr/local/lib/swarmd-staged
@@ -31,6 +31,7 @@ run_apt() {
 
 list_missing_packages() {
     has dockerd || has docker || echo docker.io
+    if has dockerd && ! has docker && apt-cache show docker-cli >/dev/null 2>&1; then echo docker-cli; fi
     has nft || echo nftables
     has ip || echo iproute2
 }
@@ -93,17 +94,54 @@ describe() {
     echo "certificate=$([ ! -f "${certificate:?}" ] || tr '\n' '|' <"$certificate")"
 }
 
-install_packages() {
-    # The timeout of the lock does not apply to `update`.
+list_unfinished_docker_packages() {
+    dpkg-query -W -f '${db:Status-Status} ${Package}\n' docker.io docker-ce containerd containerd.io 2>/dev/null |
+        awk '$1 == "unpacked" || $1 == "half-configured" { print $2 }'
+}
+
+has_running_containers() {
+    [ -n "$(timeout 20 docker ps --quiet 2>/dev/null)" ]
+}
+
+# apt finishes every interrupted installation, which for Docker means a restart of all containers.
+check_docker_is_configured() {
+    unfinished=$(list_unfinished_docker_packages | xargs)
+
+    [ -z "$unfinished" ] || ! has_running_containers ||
+        fail "the installation of $unfinished is unfinished: run \`dpkg --configure --pending\` there, which restarts its containers"
+}
+
+# docker.io would replace the containerd.io of a running program.
+install_with_apt() {
+    run_apt install -y --no-remove "$@"
+}
+
+# The update fails if one source is dead, although it has read the others. It also fails while another program updates, because
+# the timeout of the lock does not apply to it.
+update_and_install() {
     attempts=0
     until run_apt update; do
+        if install_with_apt "$@"; then return 0; fi
+
         attempts=$((attempts + 1))
         [ $attempts -lt 6 ] || fail "apt-get update keeps failing"
         sleep 20
     done
 
-    # docker.io would replace the containerd.io of a running program.
-    run_apt install -y --no-remove "$@"
+    install_with_apt "$@"
+}
+
+install_packages() {
+    check_docker_is_configured
+    update_and_install "$@"
+
+    # docker.io only recommends these two. Before Debian 13, it includes docker-cli.
+    case " $* " in
+    *" docker.io "*)
+        has docker || install_with_apt docker-cli
+        has update-ca-certificates || install_with_apt ca-certificates
+        ;;
+    esac
 }
 
 # Unpacks the package on standard input, and prints the version of its swarmd. That fails for another processor or C library.
@@ -147,9 +185,9 @@ install_files() {
 
 install_debian_package() {
     # apt cannot reinstall a package that is not configured.
-    if has_unfinished_package; then
-        dpkg --force-confold --configure --pending </dev/null >&2
-    fi
+    case $(print_package_status) in
+    unpacked | half-configured) dpkg --force-confold --configure swarmd </dev/null >&2 ;;
+    esac
 
     run_apt install -y --reinstall $staged/swarmd.deb
 }
@@ -170,14 +208,18 @@ activate() {
 }
 
 install_and_restart() {
+    [ ! -f $staged/swarmd.deb ] || check_docker_is_configured
+
     touch $restart_mark
     if [ -f $staged/swarmd.deb ]; then
         install_debian_package
+        # The package does not start a daemon that was disabled with an earlier cluster.
+        systemctl start swarmd
     else
         install_files
-        systemctl enable --quiet swarmd
         systemctl restart swarmd
     fi
+    systemctl enable --quiet swarmd
 
     rm $restart_mark
     unstage

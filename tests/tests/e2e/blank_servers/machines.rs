@@ -20,6 +20,9 @@ const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/blank_server
 /// The names of the servers. Each has the users `root` and `deploy`, who may use `sudo`.
 pub(super) const SERVERS: [&str; 3] = ["a", "b", "c"];
 
+/// Makes `sshd` answer each further session with an error, also within an open connection.
+const BLOCK_LOGINS: &str = "echo 'echo Permission denied >&2; exit 1' >/etc/login.sh";
+
 /// The number of the laptop in the network.
 const LAPTOP: usize = SERVERS.len();
 
@@ -127,22 +130,32 @@ impl Machines {
         self.write_daemon(Version::UnderTest, &claim_of_version(version));
     }
 
-    /// Like [`Self::offer_daemon`], but a server refuses all new logins once it has started this
+    /// Like [`Self::offer_daemon`], but a server refuses all further scripts once it has started this
     /// daemon.
     pub(super) fn offer_daemon_that_blocks_logins(&self, version: &str) {
         let claim = claim_of_version(version);
         // Only the service starts the daemon without arguments.
-        let block_logins = "if [ $# = 0 ]; then rm /etc/authorized_keys; fi";
+        let block_logins = format!("if [ $# = 0 ]; then {BLOCK_LOGINS}; fi");
 
         self.write_daemon(Version::UnderTest, &format!("{claim}\n{block_logins}"));
     }
 
-    /// Makes all servers accept the laptop's key again.
+    /// Makes all servers run the laptop's scripts again.
     pub(super) fn allow_logins(&self) {
         for name in SERVERS {
-            let authorized_keys = self.path(name).join("etc/authorized_keys");
-            fs::copy(self.path("key.pub"), authorized_keys).expect("a copy");
+            self.run_at_each_login(name, "");
         }
+    }
+
+    /// Makes a server run some shell commands before each script.
+    pub(super) fn run_at_each_login(&self, name: &str, commands: &str) {
+        fs::write(self.path(name).join("etc/login.sh"), commands).expect("a file");
+    }
+
+    /// Returns how many logins a server has accepted.
+    pub(super) fn login_count(&self, name: &str) -> usize {
+        let log = fs::read_to_string(self.path(name).join("sshd.log")).expect("it has booted");
+        log.matches("Accepted publickey").count()
     }
 
     /// Writes the laptop's `swarmd`: a script that runs some shell commands, and then the program.

@@ -3,6 +3,7 @@
 //! Tests start in the order of their names. These are among the longest, so their module has a name that comes early.
 
 mod disasters;
+mod logins;
 mod machines;
 mod nightly_backups;
 mod upgrades;

@@ -10,6 +10,7 @@ cp -a /etc "$disk/etc"
 rm -f "$disk"/etc/default/swarm* "$disk/etc/docker/daemon.json"
 cp "$shared/systemctl" "$disk/local/sbin/"
 cp "$shared/key.pub" "$disk/etc/authorized_keys"
+touch "$disk/etc/login.sh"
 echo "deploy:*:4321:4321::/:/bin/sh" >>"$disk/etc/passwd"
 echo "root:*:::::::" >"$disk/etc/shadow"
 echo "deploy ALL=(ALL) NOPASSWD: ALL" >"$disk/etc/sudoers.d/deploy"
@@ -25,6 +26,8 @@ GOGC=800 dockerd >"$disk/dockerd.log" 2>&1 &
 until docker info >/dev/null 2>&1; do sleep 0.2; done
 tar -c /bin/busybox 2>/dev/null | docker import - busybox:1 >/dev/null
 
-/usr/sbin/sshd -D -f /dev/null -E "$disk/sshd.log" -h "$shared/key" -o "ListenAddress $3" \
+# shellcheck disable=SC2016 # The login shell expands it.
+login='. /etc/login.sh; eval "$SSH_ORIGINAL_COMMAND"'
+/usr/sbin/sshd -D -f /dev/null -E "$disk/sshd.log" -h "$shared/key" -o "ListenAddress $3" -o "ForceCommand $login" \
     -o "AuthorizedKeysFile /etc/authorized_keys" -o "StrictModes no" -o "SetEnv XDG_CACHE_HOME=/var/lib/cache" &
 wait
