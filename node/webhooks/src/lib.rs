@@ -1,5 +1,6 @@
 //! Calls the URLs to which a cluster sends its notifications. These URLs are secrets, so no error quotes one.
 
+mod answer;
 #[cfg(test)]
 mod tests;
 
@@ -25,7 +26,7 @@ pub struct WebhookClient;
 impl Webhooks for WebhookClient {
     fn post<'a>(&'a self, url: &'a str, text: &'a str) -> WebhookFuture<'a> {
         Box::pin(async move {
-            let request = client().await?.post(checked(url)?);
+            let request = client().await?.post(with_confirmation(checked(url)?));
             send(request.header(CONTENT_TYPE, "application/json").body(chat_message(text))).await
         })
     }
@@ -57,6 +58,18 @@ fn checked(url: &str) -> Result<Url, WebhookError> {
     }
 }
 
+/// Discord answers before it has stored a message, and reports no failure, unless it is asked to wait.
+fn with_confirmation(mut url: Url) -> Url {
+    let path = Vec::from_iter(url.path_segments().into_iter().flatten());
+    let is_of_discord =
+        matches!(path[..], ["api", "webhooks", _, _, ..] | ["api", _, "webhooks", _, _, ..]);
+
+    if is_of_discord && url.query_pairs().all(|(name, _)| name != "wait") {
+        url.query_pairs_mut().append_pair("wait", "true");
+    }
+    url
+}
+
 async fn client() -> Result<Client, WebhookError> {
     let unusable =
         |details: String| WebhookError { details, ..plain_error("TLS cannot be set up") };
@@ -78,15 +91,7 @@ async fn client() -> Result<Client, WebhookError> {
 }
 
 async fn send(request: RequestBuilder) -> Result<(), WebhookError> {
-    let status = request.send().await.map_err(call_error)?.status();
-
-    if status.is_success() {
-        Ok(())
-    } else if status.is_redirection() {
-        Err(plain_error(&format!("it answers {status}, and redirects are not followed")))
-    } else {
-        Err(plain_error(&format!("it answers {status}")))
-    }
+    answer::check(request.send().await.map_err(call_error)?).await
 }
 
 fn call_error(error: reqwest::Error) -> WebhookError {
@@ -94,10 +99,10 @@ fn call_error(error: reqwest::Error) -> WebhookError {
         return plain_error(&format!("it does not answer within {CALL_TIMEOUT:?}"));
     }
 
-    let summary = "the connection has failed".to_owned();
-    WebhookError { summary, details: error_chain(&error.without_url()) }
+    let details = error_chain(&error.without_url());
+    WebhookError { details, ..plain_error("the connection has failed") }
 }
 
 fn plain_error(text: &str) -> WebhookError {
-    WebhookError { summary: text.to_owned(), details: text.to_owned() }
+    WebhookError { summary: text.to_owned(), details: text.to_owned(), retry_after: Duration::ZERO }
 }

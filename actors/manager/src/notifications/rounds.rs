@@ -108,9 +108,12 @@ impl TermNotifier {
         let text = message::of_notices(&sender, &waiting.outbox);
         let outcome = self.dependencies.webhooks.post(&self.settings.url, &text).await;
 
-        self.pace.record_attempt(outcome.is_ok(), instant());
-        if outcome.is_ok() {
-            self.delivered_number = last.number;
+        match &outcome {
+            Ok(()) => {
+                self.pace.record_delivery(instant());
+                self.delivered_number = last.number;
+            }
+            Err(error) => self.pace.record_failure(error.retry_after, instant()),
         }
 
         let error = logged_error("--notify", outcome);
@@ -124,6 +127,9 @@ impl TermNotifier {
         }
 
         let outcome = self.dependencies.webhooks.ping(&self.settings.heartbeat_url).await;
+        if let Err(error) = &outcome {
+            self.heartbeat_due_at = self.heartbeat_due_at.max(instant() + error.retry_after);
+        }
 
         let error = logged_error("--notify-heartbeat", outcome);
         self.change_ledger(move |stored| stored.heartbeat_error = error).await;
@@ -180,7 +186,7 @@ fn instant() -> Instant {
 
 /// Returns the text of a failure for the ledger, which is empty after a success.
 fn logged_error(flag: &str, outcome: Result<(), WebhookError>) -> String {
-    let Err(WebhookError { summary, details }) = outcome else { return String::new() };
+    let Err(WebhookError { summary, details, .. }) = outcome else { return String::new() };
 
     tracing::warn!(flag, error = details, "notification failed, retrying");
     summary

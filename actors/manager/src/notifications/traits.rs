@@ -1,6 +1,6 @@
 //! What notifications need from outside: an HTTP client.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 
@@ -23,4 +23,6 @@ pub struct WebhookError {
     pub summary: String,
     /// For admins and the log. It can name the host.
     pub details: String,
+    /// How long the receiver has asked to be left alone; zero if it has not.
+    pub retry_after: Duration,
 }

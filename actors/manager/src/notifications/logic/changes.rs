@@ -25,6 +25,9 @@ const RECOVERY_TIME: Duration = Duration::from_secs(5 * 60);
 /// How long a bad problem must be milder before that is announced.
 const EASING_TIME: Duration = Duration::from_secs(5 * 60);
 
+/// A problem that comes and goes is announced when it has lasted this many times its patience in all.
+const RECURRENCE_FACTOR: u32 = 2;
+
 /// The time of a list: for durations, and in seconds since 1970 for the ledger.
 #[derive(Clone, Copy)]
 pub(in crate::notifications) struct ListTime {
@@ -116,8 +119,11 @@ impl Comparison<'_> {
 
         let Some(known) = self.announced.get(&key) else {
             let patience = if self.is_recovering(problem) { RECOVERY_TIME } else { patience };
-            let has_lasted = self.sightings.presence(&Sighting::Present(key)) >= patience;
-            return has_lasted.then(|| ProblemChange::Begun(problem.clone()));
+            let present = Sighting::Present(key);
+            let has_lasted = self.sightings.presence(&present) >= patience;
+            let in_all = self.sightings.recurring_presence(&present).unwrap_or_default();
+            let keeps_recurring = in_all >= RECURRENCE_FACTOR * patience;
+            return (has_lasted || keeps_recurring).then(|| ProblemChange::Begun(problem.clone()));
         };
 
         let as_bad = Sighting::Bad(key);
@@ -162,7 +168,11 @@ impl Comparison<'_> {
     fn ended(&self) -> impl Iterator<Item = ProblemChange> {
         let has_ended = |key: &ProblemKey| {
             let absence = self.sightings.absence(&Sighting::Possible(key.clone()));
-            absence >= Patience::with(key.cause).until_end
+            // A problem that has come back stays open until the sightings forget it.
+            let may_recur =
+                self.sightings.recurring_presence(&Sighting::Present(key.clone())).is_some();
+
+            absence >= Patience::with(key.cause).until_end && !may_recur
         };
 
         let ended = self.announced.iter().filter(move |(key, _)| has_ended(key));

@@ -34,12 +34,13 @@ impl DeliveryPace {
         has_gathered && now >= self.allowed_at
     }
 
-    pub(in crate::notifications) fn record_attempt(&mut self, is_delivered: bool, now: Instant) {
-        if is_delivered {
-            *self = Self::new(now + MESSAGE_INTERVAL);
-        } else {
-            self.allowed_at = now + self.retry_delay;
-            self.retry_delay = RETRY_DELAY_MAX.min(2 * self.retry_delay);
-        }
+    pub(in crate::notifications) fn record_delivery(&mut self, now: Instant) {
+        *self = Self::new(now + MESSAGE_INTERVAL);
+    }
+
+    /// `retry_after` is the wait for which the receiver has asked.
+    pub(in crate::notifications) fn record_failure(&mut self, retry_after: Duration, now: Instant) {
+        self.allowed_at = now + self.retry_delay.max(retry_after);
+        self.retry_delay = RETRY_DELAY_MAX.min(2 * self.retry_delay);
     }
 }

@@ -60,6 +60,8 @@ pub(super) enum Sighting {
 struct Streak {
     first_seen_at: Instant,
     last_seen_at: Instant,
+    /// The sum of the earlier streaks that are not forgotten. `None` if this is the first.
+    earlier_presence: Option<Duration>,
 }
 
 /// A sighting that has been absent for this long is forgotten. No patience is longer.
@@ -104,10 +106,14 @@ impl Sightings {
 
     fn extend_streak(&mut self, sighting: Sighting, gap: Duration) {
         let now = self.now;
-        let new = Streak { first_seen_at: now, last_seen_at: now };
+        let new = Streak { first_seen_at: now, last_seen_at: now, earlier_presence: None };
         let streak = self.streaks.entry(sighting).or_insert(new);
 
         if now - streak.last_seen_at > gap {
+            // A long streak has had its own message, and must not make the next blip look frequent.
+            let length = streak.last_seen_at - streak.first_seen_at;
+            *streak.earlier_presence.get_or_insert_default() +=
+                length.min(Patience::USUAL.until_beginning);
             streak.first_seen_at = now;
         }
         streak.last_seen_at = now;
@@ -118,6 +124,13 @@ impl Sightings {
         let current = self.streaks.get(sighting).filter(|streak| streak.last_seen_at == self.now);
 
         current.map_or(Duration::ZERO, |streak| self.now - streak.first_seen_at)
+    }
+
+    /// Returns for how long something has lasted in all, if it has gone and come back.
+    pub(super) fn recurring_presence(&self, sighting: &Sighting) -> Option<Duration> {
+        let streak = self.streaks.get(sighting)?;
+
+        Some(streak.earlier_presence? + (streak.last_seen_at - streak.first_seen_at))
     }
 
     /// Returns for how long this leader has not seen something.

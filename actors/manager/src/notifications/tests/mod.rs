@@ -46,6 +46,8 @@ impl Handler<ListProblems> for FakeFinder {
 #[derive(Default)]
 struct FakeChat {
     is_down: AtomicBool,
+    /// What it asks for while it is down.
+    retry_after: watch::Sender<Duration>,
     messages: watch::Sender<Vec<String>>,
     heartbeats: watch::Sender<usize>,
     calls: watch::Sender<usize>,
@@ -56,7 +58,11 @@ impl Webhooks for FakeChat {
         self.calls.send_modify(|count| *count += 1);
 
         let outcome = if self.is_down.load(Ordering::Relaxed) {
-            Err(WebhookError { summary: "it answers 500".into(), details: "planted".into() })
+            Err(WebhookError {
+                summary: "it answers 500".into(),
+                details: "planted".into(),
+                retry_after: *self.retry_after.borrow(),
+            })
         } else {
             self.messages.send_modify(|messages| messages.push(text.to_owned()));
             Ok(())

@@ -36,12 +36,65 @@ fn quiet_day_with_advice_brings_no_message_and_no_write() {
 }
 
 #[test]
-fn blips_bring_no_message() {
+fn rare_blips_bring_no_message() {
     run(async |rig| {
         for _ in 0..10 {
             assert_quiet(&rig.show(&[dead("a")], 35).await);
             assert_quiet(&rig.show(&[], 30).await);
+            assert_quiet(&rig.show(&[dead("a")], 35).await);
+            assert_quiet(&rig.show(&[], HOUR).await);
         }
+    });
+}
+
+/// Lets a problem come and go twenty times, and returns the messages.
+async fn cycle(rig: &Rig, present_seconds: u64, absent_seconds: u64) -> Vec<String> {
+    let mut messages = Vec::new();
+    for _ in 0..20 {
+        messages.extend(rig.show(&[dead("a")], present_seconds).await);
+        messages.extend(rig.show(&[], absent_seconds).await);
+    }
+    messages
+}
+
+#[test]
+fn blips_that_keep_recurring_are_one_problem() {
+    run(async |rig| {
+        assert_one_with(&cycle(rig, 36, 26).await, "Problem");
+        assert_one_with(&rig.show(&[], HOUR).await, "Resolved");
+    });
+}
+
+#[test]
+fn problem_that_has_returned_once_stays_open_through_a_slow_cycle() {
+    run(async |rig| {
+        let messages = cycle(rig, 120, 300).await;
+
+        let is_problem = Vec::from_iter(messages.iter().map(|text| text.contains("Problem")));
+        assert_eq!(is_problem, [true, false, true], "{messages:?}");
+        assert_one_with(&rig.show(&[], HOUR).await, "Resolved");
+    });
+}
+
+#[test]
+fn rare_blips_after_an_outage_bring_no_message() {
+    run(async |rig| {
+        rig.show(&[dead("a")], HOUR).await;
+        rig.show(&[], 120).await;
+
+        assert_quiet(&cycle(rig, 10, 1200).await);
+    });
+}
+
+#[test]
+fn chat_is_left_alone_for_as_long_as_it_asks() {
+    run(async |rig| {
+        rig.chat.is_down.store(true, Ordering::Relaxed);
+        rig.chat.retry_after.send_replace(Duration::from_secs(600));
+
+        rig.show(&[dead("a")], 600).await;
+
+        assert_eq!(*rig.chat.calls.borrow(), 1);
     });
 }
 
