@@ -2,7 +2,9 @@
 
 use std::{rc::Rc, sync::Arc};
 
-use http::{HeaderValue, Method, Response, StatusCode, request::Parts, uri::Scheme};
+use http::{
+    HeaderValue, Method, Response, StatusCode, header::ACCEPT, request::Parts, uri::Scheme,
+};
 use protocol::{
     http::{PROBE_PATH, is_under_localhost},
     swarm::HttpRoute,
@@ -92,6 +94,9 @@ pub(crate) fn plan(
     if let Some(response) = redirect(&exchange, head, &host, scheme, routing.tls_port)? {
         return Ok(RequestPlan::Answer(exchange.record_response(response)));
     }
+    if let Some(location) = folder_location(&route.spec, head, rest) {
+        return Ok(RequestPlan::Answer(exchange.record_response(response::redirect(location)?)));
+    }
     if !exchange.has_room() {
         return Ok(RequestPlan::Answer(exchange.record_response(response::error(OVERLOADED))));
     }
@@ -170,6 +175,28 @@ fn redirect(
         *response.body_mut() = AnswerBody::Own(Some(explanation.into()));
     }
     Ok(Some(response))
+}
+
+/// Returns `/manual/` for the page `/manual` of a route that strips this prefix. The task cannot tell the two apart, and
+/// its relative links lead out of the prefix without the slash. `rest` is the path after the prefix.
+fn folder_location(spec: &HttpRoute, head: &Parts, rest: &str) -> Option<String> {
+    let is_bare_prefix = spec.strip && !spec.path.is_empty() && rest.is_empty();
+    if !is_bare_prefix || !is_for_page(head) {
+        return None;
+    }
+
+    Some(match head.uri.query() {
+        Some(query) => format!("{}/?{query}", spec.path),
+        None => format!("{}/", spec.path),
+    })
+}
+
+/// Whether a browser opens a page. Other clients may follow no redirect.
+fn is_for_page(head: &Parts) -> bool {
+    let accepted = head.headers.get(ACCEPT).and_then(|value| value.to_str().ok());
+
+    matches!(head.method, Method::GET | Method::HEAD)
+        && accepted.is_some_and(|types| types.contains("text/html"))
 }
 
 /// Gives a request the target and the version that the tasks of its route expect. The route has matched the first

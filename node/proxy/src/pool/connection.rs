@@ -19,7 +19,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::task_tls;
+use super::{early_answer::AnswerKeepingSocket, task_tls};
 use crate::{
     relay::{TaskRelay, TaskStream},
     routing::{BackendKey, TaskBackend},
@@ -74,7 +74,7 @@ impl RequestSender {
             .title_case_headers(true)
             .allow_obsolete_multiline_headers_in_responses(true)
             .allow_spaces_after_header_name_in_responses(true)
-            .handshake(TokioIo::new(socket))
+            .handshake(TokioIo::new(AnswerKeepingSocket::new(socket)))
             .await?;
 
         detach(driver.with_upgrades());

@@ -1,6 +1,7 @@
 //! The connections of one thread to tasks.
 
 mod connection;
+mod early_answer;
 mod task_tls;
 
 use std::{

@@ -5,6 +5,7 @@ mod balancers;
 mod chains;
 mod connections;
 mod deployments;
+mod early_answers;
 mod messages;
 mod nginx;
 mod options;
@@ -204,13 +205,18 @@ impl RoutedCluster {
     /// Creates the service `web`, whose task only sleeps, and returns a listener on the task's
     /// port. The test plays the task, so it sees and controls every byte behind the proxy.
     fn backend(&self, flags: &str) -> TcpListener {
+        self.backend_on(&self.worker, flags)
+    }
+
+    /// The same for a task that the flags place on this node.
+    fn backend_on(&self, node: &Daemon, flags: &str) -> TcpListener {
         self.manager.swarmctl(&format!(
             "service create --name web --stop-grace-period 30s {flags} host sleep 1000"
         ));
         self.manager.await_replicas("web", "1/1");
 
         // The daemon tells a process in `SWARM_PORT_80` which real port stands for its port 80.
-        let pid = self.worker.tasks()[0];
+        let pid = node.tasks()[0];
         let environment = fs::read_to_string(format!("/proc/{pid}/environ")).expect("it runs");
         let port = environment
             .split('\0')

@@ -30,6 +30,7 @@ fn routes_apply_their_options() {
     let backend = cluster.backend(ROUTES);
 
     cluster.await_head("GET /x?y HTTP/1.1|Host: www:81||", "Location: http://a:81/x?y|");
+    cluster.await_head("GET /tool?q HTTP/1.1|Host: a|Accept: text/html||", "Location: /tool/?q|");
     cluster.await_head("TRACE / HTTP/1.1|Host: a|Max-Forwards: 0||", " 501 ");
     restrictions_hold_for_every_spelling(&cluster, &backend);
     text_is_compressed_without_delay(&cluster, &backend);
