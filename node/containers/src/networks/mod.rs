@@ -175,7 +175,10 @@ impl EngineNetworks {
         let present = list(engine).await?;
         let wanted = gateway::fit_requests(wanted, &present, version);
 
-        let can_join = |network| network_step(network, &present, node_id) == NetworkStep::Join;
+        let can_join = |network| {
+            network_step(network, &present, node_id) == NetworkStep::Join
+                || self.is_reused(network, &present)
+        };
         let is_complete = wanted.iter().all(can_join)
             && self.replaceable_gateway(engine, &wanted, &present, version).await.is_none()
             && self.replaceable_routers(engine, &wanted, &present).await.is_empty();
@@ -247,6 +250,10 @@ impl EngineNetworks {
         let mut refusal = None;
         for _ in 0..STEPS_MAX {
             let present = list(engine).await?;
+            if self.is_reused(wanted, &present) {
+                return Ok(present);
+            }
+
             let of_compose = of_compose::replaceable(engine, project, wanted, &present).await?;
             let step = if of_compose.is_empty() {
                 network_step(wanted, &present, node_id)
@@ -270,7 +277,7 @@ impl EngineNetworks {
                     if remove_one(engine, &ids).await? {
                         continue;
                     }
-                    if self.reuse_stuck(engine, node_id, wanted, &present).await? {
+                    if self.reuse_stuck(engine, wanted, &present).await? {
                         return Ok(present);
                     }
                     break;
@@ -294,14 +301,14 @@ impl EngineNetworks {
 async fn describe_wait(engine: &Engine, node_id: &str, network: &str) -> String {
     let problem = format!("an earlier network named {network} is still in use on the engine");
 
-    let Ok(containers) = containers_in(engine, network, None).await else { return problem };
+    let Ok(mut containers) = containers_in(engine, network, None).await else { return problem };
+    containers.retain(|container| container["State"] == "running");
     if containers.is_empty() {
         return format!("{problem}: if that lasts, restart Docker on the node of this task");
     }
 
     let strays: Vec<_> = containers
         .iter()
-        .filter(|container| container["State"] == "running")
         .filter(|container| container["Labels"][NODE_LABEL] != node_id)
         .filter_map(|container| container["Names"][0].as_str())
         .map(|name| name.trim_start_matches('/'))

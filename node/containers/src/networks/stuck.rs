@@ -8,50 +8,76 @@ use std::collections::BTreeSet;
 use actors_agent::agent::traits::ExecutorError;
 use bollard::models::{Ipam, Network, NetworkCreateRequest};
 
-use super::{EngineNetworks, network_step::is_created_by, outdated::is_idle};
-use crate::{engine::Engine, plan::has_router};
+use super::{EngineNetworks, outdated::is_idle};
+use crate::{engine::Engine, plan::ROUTER_LABEL};
 
 const PARENT_OPTION: &str = "parent";
 
+/// A network of the engine that differs from a wanted one only in its router.
+struct StandIn<'n> {
+    network: &'n Network,
+    /// The name by which the network looks for its router.
+    former_link: &'n str,
+    wanted_link: &'n str,
+}
+
 impl EngineNetworks {
-    /// Leads a network that could not be removed to the router of the `wanted` one. Returns false if none can take its place.
+    /// Whether an earlier network already leads to the router of the `wanted` one.
+    pub(super) fn is_reused(&self, wanted: &NetworkCreateRequest, present: &[Network]) -> bool {
+        let Some(machine) = &self.machine else { return false };
+
+        StandIn::find(wanted, present)
+            .is_some_and(|found| machine.is_same_link(found.wanted_link, found.former_link))
+    }
+
+    /// Leads an empty network that could not be removed to the router of the `wanted` one. Returns whether there is such a network.
     pub(super) async fn reuse_stuck(
         &self,
         engine: &Engine,
-        node_id: &str,
         wanted: &NetworkCreateRequest,
         present: &[Network],
     ) -> Result<bool, ExecutorError> {
         let Some(machine) = &self.machine else { return Ok(false) };
-        let Some(stuck) = present.iter().find(|network| can_stand_in(network, wanted, node_id))
-        else {
+        let Some(stuck) = StandIn::find(wanted, present) else { return Ok(false) };
+        if !is_idle(engine, stuck.network).await {
             return Ok(false);
-        };
-        let [former_link, link] = [&stuck.options, &wanted.options]
-            .map(|options| options.as_ref().and_then(|options| options.get(PARENT_OPTION)));
-        let Some((former_link, link)) = former_link.zip(link) else { return Ok(false) };
-
-        if !machine.is_same_link(link, former_link) && is_idle(engine, stuck).await {
-            tracing::warn!(network = wanted.name, "engine keeps an empty network, using it again");
-            machine.add_link_name(link, former_link).await.map_err(|error| {
-                ExecutorError::Temporary(format!(
-                    "cannot use the network {} again: {error}",
-                    wanted.name
-                ))
-            })?;
         }
-        Ok(machine.is_same_link(link, former_link))
+
+        let name = &wanted.name;
+        machine.add_link_name(stuck.wanted_link, stuck.former_link).await.map_err(|error| {
+            ExecutorError::Temporary(format!("cannot use the network {name} again: {error}"))
+        })?;
+
+        // The name stays with the former router for as long as that exists.
+        let is_reused = self.is_reused(wanted, present);
+        if is_reused {
+            tracing::warn!(network = name, "engine keeps an empty network, using it again");
+        }
+        Ok(is_reused)
     }
 }
 
-/// Whether a network of this node differs from the wanted one only in its router.
-fn can_stand_in(network: &Network, wanted: &NetworkCreateRequest, node_id: &str) -> bool {
-    let are_routed = has_router(&network.labels) && has_router(&wanted.labels);
-    let has_same_settings = network.name.as_ref() == Some(&wanted.name)
-        && network.internal == wanted.internal
-        && ranges(network.ipam.as_ref()) == ranges(wanted.ipam.as_ref());
+impl<'n> StandIn<'n> {
+    fn find(wanted: &'n NetworkCreateRequest, present: &'n [Network]) -> Option<Self> {
+        let network = present.iter().find(|network| network.name.as_ref() == Some(&wanted.name))?;
+        let former_link = network.options.as_ref()?.get(PARENT_OPTION)?;
+        let wanted_link = wanted.options.as_ref()?.get(PARENT_OPTION)?;
+        let former_router = network.labels.as_ref()?.get(ROUTER_LABEL)?;
+        let wanted_router = wanted.labels.as_ref()?.get(ROUTER_LABEL)?;
 
-    are_routed && has_same_settings && is_created_by(network, node_id)
+        // After a reboot, an engine lists such a network but cannot use it.
+        let is_of_this_boot = boot_of(former_router) == boot_of(wanted_router);
+        let has_same_settings = network.internal == wanted.internal
+            && ranges(network.ipam.as_ref()) == ranges(wanted.ipam.as_ref());
+
+        let fits = is_of_this_boot && has_same_settings && former_link != wanted_link;
+        fits.then_some(Self { network, former_link, wanted_link })
+    }
+}
+
+/// Returns the part of a router's identity that names the boot and the machine.
+fn boot_of(identity: &str) -> Option<&str> {
+    identity.rsplit_once('/').map(|(boot, _link)| boot)
 }
 
 /// Returns each subnet with its range, which is the address of its gateway.
@@ -65,33 +91,33 @@ mod tests {
     use serde_json::{Value, from_value, json};
 
     use super::*;
-    use crate::plan::{NODE_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL};
 
-    fn shop(router: &str) -> Value {
+    fn shop(link: u32) -> Value {
         json!({
             "Name": "shop",
             "Internal": false,
-            "Labels": { OWNER_LABEL: OWNER, NODE_LABEL: "n", ROUTER_LABEL: router },
+            "Labels": { ROUTER_LABEL: format!("boot/1/{link}") },
+            "Options": { PARENT_OPTION: format!("sw-{link}") },
             "IPAM": { "Config": [{ "Subnet": "10.0.1.0/24", "IPRange": "10.0.1.1/32" }] },
         })
     }
 
     fn stands_in(stuck: Value) -> bool {
-        can_stand_in(&from_value(stuck).unwrap(), &from_value(shop("new")).unwrap(), "n")
+        StandIn::find(&from_value(shop(8)).unwrap(), &[from_value(stuck).unwrap()]).is_some()
     }
 
     #[test]
     fn network_stands_in_only_if_nothing_but_its_router_differs() {
-        assert!(stands_in(shop("old")));
+        assert!(stands_in(shop(7)));
 
         for (pointer, value) in [
             ("/Name", json!("blog")),
             ("/Internal", json!(true)),
             ("/IPAM/Config/0/Subnet", json!("10.0.2.0/24")),
             ("/IPAM/Config/0/IPRange", json!("10.0.1.254/32")),
-            ("/Labels/com.docker.swarm.node.id", json!("other")),
+            ("/Labels/swarm.network.router", json!("earlier-boot/1/7")),
         ] {
-            let mut stuck = shop("old");
+            let mut stuck = shop(7);
             *stuck.pointer_mut(pointer).unwrap() = value;
 
             assert!(!stands_in(stuck), "{pointer}");
