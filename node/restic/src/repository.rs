@@ -262,6 +262,8 @@ impl Repository {
 
     /// Deletes these snapshots if they still exist, frees their space, and checks the repository with a part of its data.
     pub async fn clean_up(&self, expired_ids: &[String]) -> Result<(), Error> {
+        // If rclone fails at once, restic may exit before it has passed on the cause. So rclone first runs alone.
+        self.exists().await?;
         self.restic(&["unlock"])?.run().await?.successful()?;
         self.forget(expired_ids).await?;
 
