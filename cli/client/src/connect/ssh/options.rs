@@ -2,8 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
+    fs::{self, Permissions},
     hash::{DefaultHasher, Hash, Hasher},
+    io,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::Command,
     sync::OnceLock,
@@ -41,7 +43,7 @@ pub struct SharedConnections(TempDir);
 impl SharedConnections {
     /// A process runs one command, so it calls this at most once.
     pub fn begin() -> Result<Self, Error> {
-        let folder = TempDir::with_prefix_in("swarmctl-ssh-", SOCKET_PARENT).map_err(|error| {
+        let folder = private_folder().map_err(|error| {
             Error::Failed(format!("cannot create a folder in {SOCKET_PARENT}: {}", reason(&error)))
         })?;
 
@@ -58,6 +60,13 @@ impl Drop for SharedConnections {
             ssh.args(["-O", "exit", "-S"]).arg(socket.path()).arg("server").output().ok();
         }
     }
+}
+
+/// Another user who could put a socket there would receive our scripts, so the umask must not decide.
+fn private_folder() -> io::Result<TempDir> {
+    let mut builder = tempfile::Builder::new();
+    builder.prefix("swarmctl-ssh-").permissions(Permissions::from_mode(0o700));
+    builder.tempdir_in(SOCKET_PARENT)
 }
 
 /// Returns the options for a script on a server.
@@ -118,6 +127,13 @@ mod tests {
 
     fn options_beside(settings: &str) -> String {
         beside_settings(settings, Some(Path::new("/socket"))).join(" ")
+    }
+
+    #[test]
+    fn folder_of_the_sockets_is_closed_to_other_users() {
+        let folder = private_folder().unwrap();
+
+        assert_eq!(folder.path().metadata().unwrap().permissions().mode() & 0o077, 0);
     }
 
     #[test]
