@@ -150,22 +150,43 @@ fn add_name(table: &mut NameTable, name: &str, addresses: &[Ipv4Addr]) {
     table.entry(name.to_ascii_lowercase()).or_default().extend(addresses);
 }
 
-/// Adds the names of a service. `NAME` leads to its fixed address, lasting address or virtual IP if it has one, and `tasks.NAME`
-/// always leads to its tasks.
-fn add_service(table: &mut NameTable, service: &OverlayService, tasks: &[Ipv4Addr]) {
-    let address = if service.fixed_address != 0 {
-        service.fixed_address
-    } else if service.names_lasting_address {
-        service.lasting_address
-    } else {
-        service.virtual_ip
-    };
-    let addresses = if address == 0 { tasks } else { &[Ipv4Addr::from(address)] };
+/// A service, and the tasks to which its names lead.
+struct NamedService<'n> {
+    service: &'n OverlayService,
+    tasks: Vec<Ipv4Addr>,
+}
 
-    for name in &service.names {
-        add_name(table, name, addresses);
-        add_name(table, &format!("tasks.{name}"), tasks);
+impl NamedService<'_> {
+    /// Returns its fixed address, lasting address or virtual IP if it has one, and else the addresses of its tasks.
+    fn addresses(&self) -> Vec<Ipv4Addr> {
+        let address = if self.service.fixed_address != 0 {
+            self.service.fixed_address
+        } else if self.service.names_lasting_address {
+            self.service.lasting_address
+        } else {
+            self.service.virtual_ip
+        };
+
+        if address == 0 { self.tasks.clone() } else { vec![address.into()] }
     }
+}
+
+/// Returns the names of services. `tasks.NAME` always leads to tasks. If several services share a name, such as a stopped
+/// one and its run with `--use-aliases`, those without tasks count only if none has any.
+fn table_of(services: &[&NamedService<'_>]) -> NameTable {
+    let mut live = NameTable::new();
+    let mut idle = NameTable::new();
+
+    for named in services {
+        let table = if named.tasks.is_empty() { &mut idle } else { &mut live };
+        for name in &named.service.names {
+            add_name(table, name, &named.addresses());
+            add_name(table, &format!("tasks.{name}"), &named.tasks);
+        }
+    }
+
+    idle.extend(live);
+    idle
 }
 
 impl NetworkNames {
@@ -214,12 +235,16 @@ impl NetworkNames {
     /// service of its own stack.
     fn add_services(&mut self, network: &Overlay) {
         let mut reachable = reachable_tasks(network);
-        let mut of_services = NameTable::new();
-        for (id, service) in &network.services {
-            let tasks = reachable.remove(id.as_str()).unwrap_or_default();
-            add_service(&mut of_services, service, &tasks);
+        let services = Vec::from_iter(network.services.iter().map(|(id, service)| NamedService {
+            service,
+            tasks: reachable.remove(id.as_str()).unwrap_or_default(),
+        }));
+
+        let mut by_stack = BTreeMap::<_, Vec<_>>::new();
+        for named in &services {
+            let service = named.service;
             if let Some(stack) = stack_of(service) {
-                add_service(self.of_stacks.entry(stack).or_default(), service, &tasks);
+                by_stack.entry(stack).or_default().push(named);
             }
 
             // A reverse lookup of the virtual IP returns the service's full name, which precedes
@@ -231,8 +256,10 @@ impl NetworkNames {
             }
         }
 
+        self.of_stacks.extend(by_stack.into_iter().map(|(stack, own)| (stack, table_of(&own))));
+
         // A service hides a container with the same host name, once it has an address.
-        for (name, addresses) in of_services {
+        for (name, addresses) in table_of(&Vec::from_iter(&services)) {
             let known = self.addresses.entry(name).or_default();
             if !addresses.is_empty() {
                 *known = addresses;

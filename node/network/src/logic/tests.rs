@@ -273,6 +273,21 @@ fn name_that_the_own_stack_lacks_leads_to_another_stack() {
 }
 
 #[test]
+fn shared_alias_leads_only_to_services_with_tasks() {
+    let mut shared = network(1, &[(9, HERE, State::Serving)]);
+    add_stack_service(&mut shared, "stopped", "a_api", Some(ip(1, 3)));
+    add_stack_service(&mut shared, "s", "a_api-run", None);
+    shared.services.get_mut("s").unwrap().names.push("api".into());
+
+    let networks = [("1".to_owned(), shared)].into();
+    let names = Names::new(&NetworkUpdate { host: HERE, networks, ..Default::default() });
+    let ask = |name| names.answer(1, ip(1, 9), Question::Name(name));
+
+    assert_eq!(ask("api"), Answer::Addresses(vec![ip(1, 9)]));
+    assert_eq!(ask("a_api"), Answer::Addresses(vec![ip(1, 3)]));
+}
+
+#[test]
 fn task_with_the_name_of_its_service_finds_itself_before_it_serves() {
     // This is the address of the asking task. Its service `a_web` has no address yet.
     assert_eq!(ask_from_stack_a("web"), Answer::Addresses(vec![ip(1, 9)]));
