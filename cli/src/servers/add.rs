@@ -1,19 +1,10 @@
 //! `node add`: makes nodes of servers that are reached over SSH. Each step is skipped if it is done, so a repetition finishes
 //! an interrupted command.
 
-use std::{
-    net::Ipv4Addr,
-    path::{Path, PathBuf},
-    slice,
-};
+use std::{net::Ipv4Addr, path::PathBuf, slice};
 
 use clap::Args;
-use protocol::{
-    defaults::DATA_PATH_PORT,
-    finding::{Finding, FindingCode},
-    remedy,
-    wire::Node,
-};
+use protocol::{defaults::DATA_PATH_PORT, remedy, wire::Node};
 use swarm_client::{
     Client, Error,
     ssh::{SshContext, SshDestination},
@@ -23,9 +14,12 @@ use tonic::Code;
 use super::{
     addresses::{self, Encryption, TunnelPorts},
     formation,
+    installation::{
+        Newcomer, check_can_encrypt, check_newcomers, discard_uploads, install_newcomers,
+    },
     package::Package,
     saved_context::SavedContext,
-    server::{Installation, Server, on_all},
+    server::{Server, on_all},
 };
 use crate::{
     connection::{Connection, Selection},
@@ -66,12 +60,6 @@ struct TargetCluster {
     id: String,
     /// Whether the command may still choose its managers.
     is_forming: bool,
-}
-
-/// A server that is in no cluster yet, and has passed its checks.
-pub(super) struct Newcomer<'s> {
-    server: &'s Server,
-    can_encrypt: bool,
 }
 
 pub(crate) async fn run(flags: AddNodes, connection: &Connection) -> Result<(), Error> {
@@ -138,8 +126,14 @@ async fn admit(
     servers: &mut [Server],
     cluster: &mut Option<TargetCluster>,
 ) -> Result<(), Error> {
-    let newcomers = install_newcomers(package, servers).await?;
-    let joined = Box::pin(bring_in(encryption, &newcomers, cluster)).await?;
+    let mut tunnels = TunnelPorts { data_path: DATA_PATH_PORT as u16, encryption };
+    if let Some(cluster) = cluster {
+        tunnels = tunnels_of(cluster, tunnels).await?;
+    }
+
+    let newcomers = install_newcomers(package, servers, tunnels.encryption).await?;
+    let joined = Box::pin(bring_in(tunnels, &newcomers, cluster)).await?;
+    discard_uploads(servers).await;
 
     for (destination, node_id) in joined {
         let server = servers.iter_mut().find(|server| server.destination == destination);
@@ -158,7 +152,8 @@ async fn install_only(flags: &AddNodes) -> Result<(), Error> {
     }
 
     if let Some(package) = check_newcomers(flags.package.as_deref(), &servers)? {
-        install_newcomers(&package, &servers).await?;
+        install_newcomers(&package, &servers, Encryption::Unset).await?;
+        discard_uploads(&servers).await;
     }
     text::print_line("The servers are installed, and in no cluster.")
 }
@@ -222,94 +217,19 @@ async fn find_cluster(
     Ok(Some(TargetCluster { client, id, is_forming }))
 }
 
-/// Fails unless all servers that are in no cluster can become nodes. Returns their package, if there are such servers.
-pub(super) fn check_newcomers(
-    package_file: Option<&Path>,
-    servers: &[Server],
-) -> Result<Option<Package>, Error> {
-    if servers.iter().all(|server| server.node_id.is_some()) {
-        return Ok(None);
-    }
-
-    let package = Package::find(package_file)?;
-    for server in servers.iter().filter(|server| server.node_id.is_none()) {
-        server.check_is_free()?;
-        server.check_fits(&package)?;
-    }
-    Ok(Some(package))
-}
-
-/// Installs and checks the servers that are in no cluster. Nothing is installed unless the package runs on all of them.
-pub(super) async fn install_newcomers<'s>(
-    package: &Package,
-    servers: &'s [Server],
-) -> Result<Vec<Newcomer<'s>>, Error> {
-    let free = Vec::from_iter(servers.iter().filter(|server| server.node_id.is_none()));
-
-    // `cluster rebuild` installs its servers before it has a cluster that they could join.
-    let blank = Vec::from_iter(free.iter().filter(|server| server.installation.get().is_none()));
-    let versions = on_all(blank.iter().map(|server| server.stage(package))).await?;
-    on_all(blank.into_iter().zip(versions).map(|(server, version)| install(server, version)))
-        .await?;
-
-    let newcomer = |server: &'s Server| {
-        let can_encrypt = server.installation.get().is_some_and(|found| found.can_encrypt);
-        Newcomer { server, can_encrypt }
-    };
-    Ok(free.into_iter().map(newcomer).collect())
-}
-
-async fn install(server: &Server, version: String) -> Result<(), Error> {
-    server.install_requirements().await?;
-
-    server.report(format!("installing {version}"));
-    server.run(&["activate"]).await?;
-
-    server.report("checking the machine");
-    let output = server.output_of(&["check"]).await?;
-    let report = String::from_utf8_lossy(&output.stdout);
-    text::findings::print_all(&problems_in_check(server, &report));
-    server.checked(&output)?;
-
-    let can_encrypt =
-        report.lines().any(|line| line.split_whitespace().take(2).eq(["ok", "wireguard"]));
-    server.installation.get_or_init(|| Installation { can_encrypt });
-    Ok(())
-}
-
-/// Returns the problems in the output of `swarmd check`. Each has a line with its verdict, and one with its remedy.
-fn problems_in_check(server: &Server, report: &str) -> Vec<Finding> {
-    let lines = Vec::from_iter(report.lines());
-    let mut findings = Vec::new();
-
-    for (line, remedy) in lines.iter().zip(lines.iter().skip(1)) {
-        let mut words = line.split_whitespace();
-        if matches!(words.next(), Some("warning" | "FAILED")) {
-            let subject = words.next().unwrap_or_default();
-            let problem = Vec::from_iter(words).join(" ");
-            let message =
-                format!("{}: {subject}: {problem}. {}", server.destination, remedy.trim());
-            findings.push(FindingCode::NodeChange.general(message));
-        }
-    }
-    findings
-}
-
 /// Tests the ports, creates the cluster unless it exists, and joins the newcomers. Returns each with the ID of its node.
 async fn bring_in(
-    encryption: Encryption,
+    tunnels: TunnelPorts,
     newcomers: &[Newcomer<'_>],
     cluster: &mut Option<TargetCluster>,
 ) -> Result<Vec<(SshDestination, String)>, Error> {
     let mut managers = Vec::new();
-    let mut tunnels = TunnelPorts { data_path: DATA_PATH_PORT as u16, encryption };
     if let Some(cluster) = cluster {
         managers = formation::read_manager_addresses(&mut cluster.client).await?;
         if managers.is_empty() {
             let text = "no manager advertises an IPv4 address: join by hand with `cluster join`";
             return Err(Error::Failed(text.to_owned()));
         }
-        tunnels = tunnels_of(cluster, tunnels).await?;
     }
 
     let servers = Vec::from_iter(newcomers.iter().map(|newcomer| newcomer.server));
@@ -376,17 +296,6 @@ async fn tunnels_of(
         ));
     }
     Ok(TunnelPorts { data_path: own_port.unwrap_or(wanted.data_path), encryption })
-}
-
-fn check_can_encrypt(newcomers: &[Newcomer<'_>]) -> Result<(), Error> {
-    let Some(unable) = newcomers.iter().find(|newcomer| !newcomer.can_encrypt) else {
-        return Ok(());
-    };
-
-    Err(unable.server.error(
-        "its kernel lacks WireGuard, which encrypted networks need: use another kernel or a \
-         private network; a new cluster accepts plain traffic with --encrypt-networks=false",
-    ))
 }
 
 async fn await_nodes(client: &mut Client, servers: &[Server]) -> Result<(), Error> {

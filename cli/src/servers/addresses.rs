@@ -186,6 +186,22 @@ impl<'s> Participant<'s> {
     }
 }
 
+/// Whether the networks will be encrypted whichever addresses are chosen, because the setting or one server leaves no choice.
+pub(super) async fn is_surely_encrypted(servers: &[&Server], encryption: Encryption) -> bool {
+    if encryption != Encryption::OnPublicAddresses {
+        return encryption == Encryption::On;
+    }
+
+    for server in servers {
+        // A blank server may lack the program `ip`.
+        let own = own_addresses(&server.run(&["list_addresses"]).await.unwrap_or_default());
+        if !own.is_empty() && own.iter().all(|address| is_public(*address)) {
+            return true;
+        }
+    }
+    false
+}
+
 /// Returns the addresses in the output of `ip -o -4 address`, apart from those of local interfaces.
 fn own_addresses(listing: &str) -> Vec<Ipv4Addr> {
     let is_local = |line: &str| {

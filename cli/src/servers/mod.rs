@@ -5,6 +5,7 @@ pub(crate) mod add;
 mod addresses;
 pub(crate) mod formation;
 mod handover;
+mod installation;
 mod majority;
 pub(crate) mod on_server;
 mod package;

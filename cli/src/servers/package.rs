@@ -5,8 +5,10 @@ use std::{
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
+    time::UNIX_EPOCH,
 };
 
+use ring::digest::{SHA256, digest};
 use swarm_client::{Error, error::reason};
 use tempfile::TempPath;
 
@@ -56,6 +58,8 @@ impl PackageKind {
 pub(super) struct Package {
     pub(super) kind: PackageKind,
     path: PathBuf,
+    /// As `sha256sum` prints it.
+    pub(super) checksum: String,
     /// Deletes the archive of [`PackageKind::Programs`].
     _temporary: Option<TempPath>,
 }
@@ -77,7 +81,7 @@ impl Package {
                 return Err(Error::usage(text));
             }
         };
-        Ok(Self { kind, path: path.to_owned(), _temporary: None })
+        Ok(Self { kind, path: path.to_owned(), checksum: checksum_of(path)?, _temporary: None })
     }
 
     fn of_own_programs() -> Result<Self, Error> {
@@ -95,6 +99,7 @@ impl Package {
         Ok(Self {
             kind: PackageKind::Programs,
             path: archive.to_owned(),
+            checksum: checksum_of(&archive)?,
             _temporary: Some(archive),
         })
     }
@@ -111,23 +116,36 @@ impl Package {
     }
 }
 
+fn checksum_of(path: &Path) -> Result<String, Error> {
+    let content = std::fs::read(path).map_err(|error| unreadable(path, &error))?;
+
+    Ok(hex::encode(digest(&SHA256, &content)))
+}
+
 fn unreadable(path: &Path, error: &io::Error) -> Error {
     Error::Failed(format!("cannot read {}: {}", path.display(), reason(error)))
 }
 
-/// Writes an archive with the folders `bin` and `systemd` of the tarball.
+/// Writes an archive with the folders `bin` and `systemd` of the tarball. The same programs give the same archive.
 fn pack(daemon: &Path, client: &Path) -> io::Result<TempPath> {
+    let built_at = daemon.metadata()?.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let dated_header = |size, mode| header(size, mode, built_at.as_secs());
+
     let (file, path) = tempfile::NamedTempFile::new()?.into_parts();
     let mut archive = tar::Builder::new(file);
 
     for (name, program) in [("bin/swarmd", daemon), ("bin/swarmctl", client)] {
         let program = File::open(program)?;
-        archive.append_data(&mut header(program.metadata()?.len(), PROGRAM_MODE), name, program)?;
+        archive.append_data(
+            &mut dated_header(program.metadata()?.len(), PROGRAM_MODE),
+            name,
+            program,
+        )?;
     }
 
     for SystemdFile { name, text } in SYSTEMD_FILES {
         let text = text.replace("/usr/bin/", "/usr/local/bin/");
-        let mut header = header(text.len() as u64, TEXT_MODE);
+        let mut header = dated_header(text.len() as u64, TEXT_MODE);
         archive.append_data(&mut header, format!("systemd/{name}"), text.as_bytes())?;
     }
 
@@ -135,12 +153,12 @@ fn pack(daemon: &Path, client: &Path) -> io::Result<TempPath> {
     Ok(path)
 }
 
-fn header(size: u64, mode: u32) -> tar::Header {
+fn header(size: u64, mode: u32, unix_seconds: u64) -> tar::Header {
     let mut header = tar::Header::new_gnu();
     header.set_size(size);
     header.set_mode(mode);
     header.set_uid(0);
     header.set_gid(0);
-    header.set_mtime(swarm_client::time::now().seconds.unsigned_abs());
+    header.set_mtime(unix_seconds);
     header
 }

@@ -176,6 +176,9 @@ impl Server {
 
     /// Fails if the server cannot become a node, whatever is installed.
     pub(super) fn check_is_free(&self) -> Result<(), Error> {
+        if self.fact("docker_swarm") == "hung" {
+            return Err(self.error("its Docker has not answered within 20 s: restart Docker there"));
+        }
         if !["", "inactive"].contains(&self.fact("docker_swarm")) {
             return Err(self.error(
                 "its Docker is in a swarm: run `docker swarm leave` there, or migrate that swarm \
@@ -226,16 +229,17 @@ impl Server {
         self.run(&[&["install_packages"], &packages[..]].concat()).await.map(drop)
     }
 
-    /// Uploads a package without installing it. Returns what its `swarmd --version` prints.
+    /// Unpacks a package without installing it, and uploads it first unless an earlier command has. Returns what its `swarmd --version` prints.
     pub(super) async fn stage(&self, package: &Package) -> Result<String, Error> {
-        self.report("uploading swarmd");
+        if self.fact("upload_checksum") != package.checksum {
+            self.report("uploading swarmd");
 
-        let file = package.open()?;
-        let mut command = self.command(&["stage", package.kind.name()]);
-        command.stdin(file);
+            let mut command = self.command(&["receive"]);
+            command.stdin(package.open()?);
+            self.checked(&self.execute(command).await?)?;
+        }
 
-        let output = self.execute(command).await?;
-        Ok(self.checked(&output)?.trim().to_owned())
+        Ok(self.run(&["stage", package.kind.name()]).await?.trim().to_owned())
     }
 
     /// Runs a step, and returns its standard output.

@@ -4,6 +4,8 @@
 set -eu
 
 staged=/usr/local/lib/swarmd-staged
+# The package as it has arrived. It stays until the server has joined, so that a repeated command need not send it again.
+upload=/usr/local/lib/swarmd-upload
 # Exists while the running daemon may be older than the installed one.
 restart_mark=/run/swarmd-needs-restart
 # Locked during an installation, which continues if its swarmctl is interrupted.
@@ -89,8 +91,9 @@ describe() {
     echo "has_settings_without_idle=$([ ! -f /etc/default/swarmd ] || [ "${SWARMD_IDLE:-}" = true ] || echo yes)"
     echo "missing_packages=$(list_missing_packages | xargs)"
     echo "missing_backup_packages=$(list_missing_backup_packages | xargs)"
+    echo "upload_checksum=$(sha256sum $upload 2>/dev/null | cut -d ' ' -f 1)"
     echo "version=$(swarmd --version 2>/dev/null)"
-    echo "docker_swarm=$(timeout 20 docker info --format '{{.Swarm.LocalNodeState}}' 2>/dev/null | xargs)"
+    echo "docker_swarm=$(ask_docker info --format '{{.Swarm.LocalNodeState}}' | xargs)"
     echo "certificate=$([ ! -f "${certificate:?}" ] || tr '\n' '|' <"$certificate")"
 }
 
@@ -99,8 +102,18 @@ list_unfinished_docker_packages() {
         awk '$1 == "unpacked" || $1 == "half-configured" { print $2 }'
 }
 
+# Prints the answer of the engine, nothing if there is no engine, and `hung` if it does not answer.
+ask_docker() {
+    timed_out=124
+    status=0
+    timeout 20 docker "$@" 2>/dev/null || status=$?
+
+    if [ $status -eq $timed_out ]; then echo hung; fi
+}
+
+# An engine that hangs may have some too.
 has_running_containers() {
-    [ -n "$(timeout 20 docker ps --quiet 2>/dev/null)" ]
+    [ -n "$(ask_docker ps --quiet)" ]
 }
 
 # apt finishes every interrupted installation, which for Docker means a restart of all containers.
@@ -144,30 +157,40 @@ install_packages() {
     esac
 }
 
-# Unpacks the package on standard input, and prints the version of its swarmd. That fails for another processor or C library.
+receive() {
+    mkdir -p "$(dirname $upload)"
+    cat >$upload
+}
+
+# Unpacks the uploaded package, and prints the version of its swarmd. That fails for another processor or C library.
 stage() {
     rm -rf $staged
     mkdir -p $staged
 
     case $1 in
     debian)
-        cat >$staged/swarmd.deb
+        cp $upload $staged/swarmd.deb
         dpkg-deb --extract $staged/swarmd.deb $staged
         ln -s usr/bin $staged/bin
         ;;
-    tarball) tar -xz --no-same-owner --strip-components=1 -C $staged ;;
-    programs) tar -x --no-same-owner -C $staged ;;
+    tarball) tar -xzf $upload --no-same-owner --strip-components=1 -C $staged ;;
+    programs) tar -xf $upload --no-same-owner -C $staged ;;
     esac
 
     if ! $staged/bin/swarmd --version; then
-        rm -rf $staged
+        unstage
         fail "this swarmd does not run on $(uname -m) with $(getconf GNU_LIBC_VERSION 2>/dev/null || echo 'its C library'):" \
             "name a package for this server with --package"
     fi
 }
 
 unstage() {
-    rm -rf $staged
+    rm -rf $staged $upload
+}
+
+# Checks the kernel before anything is installed.
+check_staged() {
+    $staged/bin/swarmd check --executor docker --engine-addr unix://$staged/no-engine
 }
 
 # A program is renamed into its place, so that an interruption leaves the old or the new one.
@@ -221,8 +244,7 @@ install_and_restart() {
     fi
     systemctl enable --quiet swarmd
 
-    rm $restart_mark
-    unstage
+    rm -r $restart_mark $staged
 }
 
 check() {
@@ -263,7 +285,7 @@ start_daemon() {
 }
 
 end_rebuild() {
-    rm -f $rebuild_note
+    rm -f $rebuild_note $upload
 }
 
 list_addresses() {

@@ -8,7 +8,7 @@ const STAND_INS: &str = r#"
     has() { true; }
     sleep() { echo sleep; }
     list_unfinished_docker_packages() { true; }
-    has_running_containers() { true; }
+    timeout() { echo container; }
 "#;
 
 /// Runs the step `install_packages`. Returns the calls, or the error.
@@ -49,6 +49,9 @@ fn unfinished_docker_is_not_restarted_under_running_containers() {
     let unfinished = "list_unfinished_docker_packages() { echo docker.io; }";
     assert!(install("restic", unfinished).unwrap_err().contains("docker.io is unfinished"));
 
-    let idle = format!("{unfinished}; has_running_containers() {{ false; }}");
+    let idle = format!("{unfinished}; timeout() {{ true; }}");
     assert!(install("restic", &idle).is_ok());
+
+    let hung = format!("{unfinished}; timeout() {{ return 124; }}");
+    assert!(install("restic", &hung).is_err());
 }

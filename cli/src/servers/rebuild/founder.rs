@@ -14,9 +14,8 @@ use super::saved_cluster::SavedCluster;
 use crate::{
     contexts,
     servers::{
-        add,
         addresses::{self, Encryption, TunnelPorts},
-        handover,
+        handover, installation,
         saved_context::SavedContext,
         server::Server,
     },
@@ -81,8 +80,8 @@ impl Founding<'_> {
         let Some(&first) = blank.first() else {
             return Err(Error::usage("all of these servers are in a cluster: add a blank one"));
         };
-        if let Some(package) = add::check_newcomers(self.package, servers)? {
-            add::install_newcomers(&package, servers).await?;
+        if let Some(package) = installation::check_newcomers(self.package, servers)? {
+            installation::install_newcomers(&package, servers, Encryption::Unset).await?;
         }
 
         let saved = self.read_backup(&servers[first]).await?;

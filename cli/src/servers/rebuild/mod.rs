@@ -30,6 +30,7 @@ use super::{
     add,
     formation::{self, is_ready},
     handover::{self, Inheritance},
+    installation,
     server::Server,
 };
 use crate::{accept::AcceptedHarms, backup::calls, contexts, text};
@@ -205,7 +206,7 @@ async fn gather_servers(
         }
     }
 
-    let package = add::check_newcomers(flags.package.as_deref(), servers)?;
+    let package = installation::check_newcomers(flags.package.as_deref(), servers)?;
     add::join_newcomers(client, package, servers).await
 }
 

@@ -20,7 +20,7 @@ use self::{
 use super::{
     add,
     formation::{self, is_meant_to_manage},
-    handover,
+    handover, installation,
     server::Server,
     surviving_context::SurvivingContext,
 };
@@ -67,7 +67,7 @@ pub(crate) async fn run(flags: ReplaceNode, connection: &Connection) -> Result<(
         let checking =
             Replacement::check(client, &old, &flags.node, &flags.accepted, &successors, &context);
         let replacement = Box::pin(checking).await?;
-        let package = add::check_newcomers(flags.package.as_deref(), &successors)?;
+        let package = installation::check_newcomers(flags.package.as_deref(), &successors)?;
         replacement.confirm(successors.first(), flags.yes).await?;
         services = Some(replacement.plan.services.clone());
 

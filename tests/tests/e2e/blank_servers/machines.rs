@@ -140,6 +140,14 @@ impl Machines {
         self.write_daemon(Version::UnderTest, &format!("{claim}\n{block_logins}"));
     }
 
+    /// Puts a `swarmd` beside the laptop's `swarmctl` whose check finds no WireGuard.
+    pub(super) fn offer_daemon_without_wireguard(&self) {
+        let check =
+            "if [ \"$1\" = check ]; then echo 'warning wireguard the kernel has none'; exit; fi";
+
+        self.write_daemon(Version::UnderTest, check);
+    }
+
     /// Makes all servers run the laptop's scripts again.
     pub(super) fn allow_logins(&self) {
         for name in SERVERS {

@@ -46,6 +46,22 @@ fn blank_servers_become_a_cluster_with_backups_and_are_upgraded() {
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features engine")]
+fn missing_wireguard_stops_the_installation_and_a_repetition_uploads_nothing() {
+    let machines = Machines::start(Version::UnderTest);
+    machines.offer_daemon_without_wireguard();
+
+    let refusal = machines.refused("swarmctl node add --encrypt-networks root@a");
+    assert_has(&refusal, "uploading swarmd");
+    assert_has(&refusal, "its kernel lacks WireGuard");
+    machines.run("ssh root@a test ! -e /usr/local/bin/swarmd");
+
+    let report = machines.run("swarmctl node add --encrypt-networks=false root@a");
+    assert!(!report.contains("uploading"), "{report}");
+    machines.run("ssh root@a test ! -e /usr/local/lib/swarmd-upload");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features engine")]
 fn backup_is_restored_on_an_installed_server_to_which_others_are_added() {
     let machines = Machines::start(Version::UnderTest);
     let lost = Daemon::start();
