@@ -36,7 +36,7 @@ pub(crate) struct NodeInfo {
     /// A number that no other node, and no other version of this node, has had in this set.
     pub(crate) generation: u64,
     pub(crate) load: Load,
-    /// The active tasks whose replacements wait for a node or pull their images elsewhere, in total and by service.
+    /// The active tasks whose replacements do not run yet, in total and by service.
     outgoing: (u64, BTreeMap<ServiceId, u64>),
     touched_at: u64,
 }

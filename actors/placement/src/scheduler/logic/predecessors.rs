@@ -2,8 +2,8 @@
 //! same time. On one node they use the larger of their reservations. Otherwise the node of the
 //! predecessor is ranked as if that had stopped.
 //!
-//! The same ranking applies while the replacement of a start-first update waits for a node. Otherwise all
-//! nodes with one replica would tie, and the update could gather the replicas on one of them.
+//! The same ranking applies until the replacement of a start-first update runs. Otherwise the old task would
+//! count against its node, and the update could gather the replicas on the others.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,7 @@ use protocol::{
 use super::node_set::{NodeSet, TaskUsage, counts, is_active};
 use crate::pull::{only_pulls, predecessor};
 
-/// The replacements that only pull or wait for a node, with their running predecessors. A pair is
+/// The replacements that do not run yet, with their running predecessors. A pair is
 /// split before the usage of either task changes, and joined when the nodes have the usage of both.
 #[derive(Default)]
 pub(super) struct Predecessors {
@@ -42,14 +42,15 @@ impl ReplacementPair {
     /// What both tasks count on their node although only one needs it.
     fn overlap(&self) -> Option<TaskUsage<'_>> {
         let Self { old, new } = self;
-        (counts(new) && old.node_id == new.node_id).then(|| TaskUsage::overlap(old, new))
+        let take_turns = only_pulls(new) && counts(new) && old.node_id == new.node_id;
+        take_turns.then(|| TaskUsage::overlap(old, new))
     }
 }
 
 impl Predecessors {
     /// Notes a task for the next [`Self::join`] if its predecessor may still run.
     pub(super) fn note(&mut self, task: &Task) {
-        if only_pulls(task) || is_unplaced_replacement(task) {
+        if only_pulls(task) || is_coming_replacement(task) {
             self.due.insert(task.id.clone());
         }
     }
@@ -102,14 +103,19 @@ impl Predecessors {
     }
 }
 
-/// Whether the updater has created a task for an update or a move, and the task now waits for a node.
-fn is_unplaced_replacement(task: &Task) -> bool {
-    task.update_iteration != 0 && task.node_id.is_empty() && is_active(task)
+/// Whether the updater has created a task for an update or a move, and the task waits for a node or is starting.
+fn is_coming_replacement(task: &Task) -> bool {
+    let is_unplaced = task.node_id.is_empty() && is_active(task);
+    let is_starting = task.slot != 0
+        && task.desired_state == TaskState::RUNNING
+        && task.status.state < TaskState::RUNNING;
+
+    task.update_iteration != 0 && (is_unplaced || is_starting)
 }
 
-/// Returns the running task that will stop in favour of a task that only pulls or waits for a node.
+/// Returns the running task that will stop in favour of a task that does not run yet.
 fn replaced_task<'v>(view: &'v View, new: &Task) -> Option<&'v Arc<Task>> {
-    if !is_unplaced_replacement(new) {
+    if !is_coming_replacement(new) {
         return predecessor(view, new);
     }
 
@@ -119,6 +125,7 @@ fn replaced_task<'v>(view: &'v View, new: &Task) -> Option<&'v Arc<Task>> {
         return None;
     }
 
-    view.tasks_in_slot(&new.service_id, new.slot)
-        .find(|old| old.id != new.id && old.desired_state == TaskState::RUNNING)
+    view.tasks_in_slot(&new.service_id, new.slot).find(|old| {
+        old.created_index < new.created_index && old.desired_state == TaskState::RUNNING
+    })
 }

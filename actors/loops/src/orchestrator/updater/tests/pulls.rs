@@ -25,7 +25,7 @@ use protocol::{
 };
 use tokio::time::sleep;
 
-use super::{Cluster, RUNS_IF_PLACED, act, one_by_one, report, restarted, running, updated};
+use super::{Cluster, Fate, RUNS_IF_PLACED, act, one_by_one, report, restarted, running, updated};
 use crate::orchestrator::{
     constraint_enforcer::ConstraintEnforcer,
     task::is_wanted,
@@ -179,6 +179,47 @@ fn update_with_start_first_keeps_the_replicas_apart() {
             assert_eq!(cluster.new_nodes(), "n1 n2", "{tasks}");
         });
     }
+}
+
+#[test]
+fn replacement_that_starts_slowly_does_not_push_the_others_off_its_node() {
+    let order = UpdateOrder::StartFirst.into();
+    let two_at_once = UpdateConfig { order, parallelism: 2, ..UpdateConfig::default() };
+    let first_is_slow: Fate = |task| match task.slot {
+        1 if task.update_iteration != 0 && !task.node_id.is_empty() => "starting",
+        _ => RUNS_IF_PLACED(task),
+    };
+
+    // If both tasks of the first slot counted, the nodes would tie, and one of these orders would end uneven.
+    for tasks in [
+        "1!:running@n1 2!:running@n2 3!:running@n1 4!:running@n2",
+        "1!:running@n2 2!:running@n1 3!:running@n2 4!:running@n1",
+    ] {
+        run(async |tree| {
+            let cluster = start(tree, &updated(two_at_once, &container()), tasks).await;
+
+            cluster.act(50, first_is_slow).await;
+
+            assert_eq!(cluster.new_nodes(), "n1 n1 n2 n2", "{tasks}");
+        });
+    }
+}
+
+#[test]
+fn starting_replacement_and_its_predecessor_both_keep_their_reservations() {
+    run(async |tree| {
+        let order = UpdateOrder::StartFirst.into();
+        let all_at_once = UpdateConfig { order, parallelism: 0, ..UpdateConfig::default() };
+        let mut service = updated(all_at_once, &reserving());
+        let replicated = wire::ReplicatedService { replicas: 3 };
+        Arc::make_mut(&mut service.spec).mode = Some(Mode::Replicated(replicated));
+        let cluster = start(tree, &service, "1!:running@n1 2!:running@n2 3!:running@n2").await;
+
+        cluster.act(10, |task| if task.node_id.is_empty() { "new" } else { "starting" }).await;
+
+        // Two of the new tasks have no node.
+        assert_eq!(cluster.new_nodes().trim(), "n1");
+    });
 }
 
 #[test]
