@@ -1,5 +1,7 @@
 //! Decides which exited containers are started again, and which failed starts are repeated.
 
+use std::time::Duration;
+
 use http::StatusCode;
 use node_containers::TASK_LABEL;
 use serde_json::Value;
@@ -8,6 +10,13 @@ use crate::{
     attachments::EndpointRequest,
     json::{endpoints, items, text},
 };
+
+/// The delay before the first attempt. It doubles after each failure.
+const FIRST_DELAY: Duration = Duration::from_secs(2);
+const DELAY_MAX: Duration = Duration::from_secs(60);
+
+/// The number of attempts that the engine may refuse. They take at least a minute.
+const REFUSALS_MAX: u32 = 5;
 
 /// Returns the IDs of the containers in a list that are no tasks. The cluster replaces tasks.
 pub(super) fn standalone_containers(list: &Value) -> Vec<&str> {
@@ -31,10 +40,43 @@ pub(super) fn needs_resume(container: &Value) -> bool {
     has_failed && has_restart_policy && is_in_overlay
 }
 
-/// Whether a start that has failed with this status may succeed later. The engine refuses a start
-/// with 500, while higher codes mean that the engine or the leader is missing.
-pub(super) fn is_temporary(status: StatusCode) -> bool {
-    status > StatusCode::INTERNAL_SERVER_ERROR
+/// Why an attempt has not started all containers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Setback {
+    /// The engine has refused a start. This can be temporary after a boot, because releasing the old address
+    /// late also removes the new one.
+    Refusal,
+    /// The engine or the leader is missing.
+    Outage,
+}
+
+impl Setback {
+    /// The engine refuses a request with codes up to 500.
+    pub(super) fn of(status: StatusCode) -> Self {
+        if status > StatusCode::INTERNAL_SERVER_ERROR { Self::Outage } else { Self::Refusal }
+    }
+}
+
+/// The attempts to start the containers after a boot.
+pub(super) struct Attempts {
+    /// The time before the next attempt.
+    pub(super) delay: Duration,
+    refusals: u32,
+}
+
+impl Attempts {
+    pub(super) fn new() -> Self {
+        Self { delay: FIRST_DELAY, refusals: 0 }
+    }
+
+    /// Notes a failed attempt, and returns whether another one follows.
+    pub(super) fn goes_on_after(&mut self, setback: Setback) -> bool {
+        self.delay = DELAY_MAX.min(2 * self.delay);
+        if setback == Setback::Refusal {
+            self.refusals += 1;
+        }
+        self.refusals < REFUSALS_MAX
+    }
 }
 
 #[cfg(test)]
@@ -92,11 +134,19 @@ mod tests {
         assert_eq!(standalone_containers(&list), ["b"]);
     }
 
+    /// Returns how many of 100 attempts are made if each fails with this status.
+    fn attempts_that_fail_with(status: StatusCode) -> usize {
+        let mut attempts = Attempts::new();
+        1 + (1..100).take_while(|_| attempts.goes_on_after(Setback::of(status))).count()
+    }
+
     #[test]
-    fn start_is_repeated_after_an_outage_but_not_after_a_refusal() {
-        // 503 means that the engine or the leader is missing, while the engine refuses a start with 500.
-        assert!(is_temporary(StatusCode::SERVICE_UNAVAILABLE));
-        assert!(!is_temporary(StatusCode::INTERNAL_SERVER_ERROR));
-        assert!(!is_temporary(StatusCode::NOT_FOUND));
+    fn start_is_repeated_for_as_long_as_the_engine_or_the_leader_is_missing() {
+        assert_eq!(attempts_that_fail_with(StatusCode::SERVICE_UNAVAILABLE), 100);
+    }
+
+    #[test]
+    fn start_that_the_engine_refuses_is_tried_five_times() {
+        assert_eq!(attempts_that_fail_with(StatusCode::INTERNAL_SERVER_ERROR), 5);
     }
 }

@@ -3,12 +3,13 @@
 
 mod logic;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use http::Method;
 use node_os::audit::AuditClient;
 use tokio::time::sleep;
 
+use self::logic::{Attempts, Setback};
 use crate::{
     attachments::await_release,
     call::{Api, ApiSocket, VERSION_MAX},
@@ -17,50 +18,48 @@ use crate::{
     routes,
 };
 
-/// The first and the longest delay while the engine or the leader is missing.
-const RETRY_DELAY: Duration = Duration::from_secs(2);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
-
 /// Starts the containers that wait for their overlay networks. After a boot, the engine or the leader may still be
 /// missing, so this retries with a growing delay.
 pub(super) async fn resume_containers(api: &Arc<Api>) {
-    let mut delay = RETRY_DELAY;
+    let mut attempts = Attempts::new();
     loop {
-        sleep(delay).await;
-        if resume_all(api).await.is_ok() {
+        sleep(attempts.delay).await;
+        let Some(setback) = resume_all(api).await else { return };
+        if !attempts.goes_on_after(setback) {
             return;
         }
-        delay = RETRY_DELAY_MAX.min(2 * delay);
     }
 }
 
-/// Starts each container that waits for its networks. Fails if another attempt may start more.
-async fn resume_all(api: &Arc<Api>) -> Result<()> {
+/// Starts each container that waits for its networks. Returns a setback if another attempt may start more.
+async fn resume_all(api: &Arc<Api>) -> Option<Setback> {
     let target = format!("/containers/json?all=1&filters={}", escaped(r#"{"status":["exited"]}"#));
-    let exited = api.engine.get(VERSION_MAX, &target).await?;
+    let Ok(exited) = api.engine.get(VERSION_MAX, &target).await else {
+        return Some(Setback::Outage);
+    };
 
-    let mut outcome = Ok(());
+    let mut setbacks = Vec::new();
     for container in logic::standalone_containers(&exited) {
-        // The release of an old address briefly removes the container's endpoint, which `needs_resume` looks for.
-        await_release(&api.config, container).await;
-        let target = format!("/containers/{container}/json");
-        let inspected = api.engine.get(VERSION_MAX, &target).await?;
-        if !logic::needs_resume(&inspected) {
-            continue;
-        }
-
-        if let Err(error) = start(api, container).await {
+        if let Err(error) = resume(api, container).await {
             tracing::warn!(
                 container,
                 error = error.message,
                 "restart of an attached container failed"
             );
-            if logic::is_temporary(error.status) {
-                outcome = Err(error);
-            }
+            setbacks.push(Setback::of(error.status));
         }
     }
-    outcome
+
+    if setbacks.contains(&Setback::Outage) { Some(Setback::Outage) } else { setbacks.pop() }
+}
+
+/// Starts an exited container if it waits for its networks.
+async fn resume(api: &Arc<Api>, container: &str) -> Result<()> {
+    // The release of an old address briefly removes the container's endpoint, which `needs_resume` looks for.
+    await_release(&api.config, container).await;
+    let inspected = api.engine.get(VERSION_MAX, &format!("/containers/{container}/json")).await?;
+
+    if logic::needs_resume(&inspected) { start(api, container).await } else { Ok(()) }
 }
 
 /// Starts a container through this API, so that it gets its addresses and a line in the audit log.
