@@ -22,8 +22,9 @@ use super::{
     image_note::ImageNote,
     layer::Layer,
     logic::{self, Need, TaskWish},
-    merge::{Merge, MergeRequest, NodeFiles, data_paths, unknown_file},
+    merge::{FileAction, Merge, MergeRequest, NodeFiles, data_paths, unknown_file},
     record::LockedRecord,
+    staging::Staging,
     summary::{self, NAMED_PATHS_MAX},
     volume_files::VolumeFiles,
 };
@@ -38,6 +39,16 @@ pub(super) struct VolumeFolder {
     data: PathBuf,
     /// The folder around `data`.
     beside: PathBuf,
+}
+
+/// What a starting task brings into the volume.
+#[derive(Clone, Copy)]
+struct Update<'u> {
+    image: &'u str,
+    layer: &'u Layer,
+    confinement: &'u Confinement,
+    need: Need,
+    unix_seconds: u64,
 }
 
 impl VolumeFolder {
@@ -70,6 +81,10 @@ impl VolumeFolder {
     pub(super) fn note_wish(&self, wish: &TaskWish) -> io::Result<()> {
         let mut locked = self.lock()?;
         logic::note_wish(&mut locked.record, wish);
+        // The files are from a deployment that was given up.
+        if locked.record.announcement.is_none() {
+            Staging::discard(&self.beside).ok();
+        }
         locked.save()
     }
 
@@ -201,36 +216,78 @@ impl VolumeFolder {
         let mut locked = self.lock()?;
         // Another task may have made the change since the caller has read the record.
         let need = logic::need(&locked.record, wish, unix_seconds);
-        let wanted = layer.listing()?;
-        let overwrites = need == Need::Overwrite;
 
         let mut conflicts = Vec::new();
-        if overwrites || (need == Need::Change && wanted.has_files()) {
-            let files = VolumeFiles::open(&self.data)?;
-            let request = MergeRequest { record: &locked.record, wanted: &wanted, overwrites };
-            let merge = Merge::plan(request, &files)?;
-
-            if merge.contested.is_empty() {
-                merge.record_start(&mut locked.record);
-                locked.save()?;
-
-                let aside = self.free_aside_folder(unix_seconds);
-                FolderChange { merge: &merge, files: &files, confinement, aside }.apply(layer)?;
-
-                merge.record_end(&mut locked.record);
-                locked.record.merged_digest = digest_of(&wanted.encode_to_vec());
-                locked.record.began_empty &= !overwrites;
-                logic::note_image(&mut locked.record, &wish.image);
-            } else {
-                conflicts = merge.contested.into_iter().take(NAMED_PATHS_MAX).collect();
-                locked.record.refused_digest = digest_of(&wanted.encode_to_vec());
-                locked.record.refused_paths.clone_from(&conflicts);
-            }
+        if need != Need::Nothing {
+            let update = Update { image: &wish.image, layer, confinement, need, unix_seconds };
+            let merged = self.merge(&mut locked, &update);
+            // What is left there only takes space, and the next change deletes it too.
+            Staging::discard(&self.beside).ok();
+            conflicts = merged?;
         }
 
         logic::note_wish(&mut locked.record, wish);
         locked.save()?;
         Ok(conflicts)
+    }
+
+    /// Changes the files and the record. Returns the conflicts that prevent it.
+    fn merge(&self, locked: &mut LockedRecord<'_>, update: &Update<'_>) -> io::Result<Vec<Bytes>> {
+        let Update { image, layer, confinement, need, unix_seconds } = *update;
+        let staging = Staging::take_over_or_create(&self.beside, image, layer)?;
+        let wanted = &staging.listing;
+        let overwrites = need == Need::Overwrite;
+        if !overwrites && !wanted.has_files() {
+            return Ok(Vec::new());
+        }
+
+        let files = VolumeFiles::open(&self.data)?;
+        let merge =
+            Merge::plan(MergeRequest { record: &locked.record, wanted, overwrites }, &files)?;
+        if !merge.contested.is_empty() {
+            let conflicts = Vec::from_iter(merge.contested.into_iter().take(NAMED_PATHS_MAX));
+            locked.record.refused_digest = digest_of(&wanted.encode_to_vec());
+            locked.record.refused_paths.clone_from(&conflicts);
+            return Ok(conflicts);
+        }
+
+        staging.fill(layer, |path| {
+            merge.steps.get(path).is_some_and(|step| step.action == FileAction::Write)
+        })?;
+        merge.record_start(&mut locked.record);
+        locked.save()?;
+
+        let aside = self.free_aside_folder(unix_seconds);
+        FolderChange { merge: &merge, files: &files, staging: &staging, confinement, aside }
+            .apply(layer)?;
+
+        merge.record_end(&mut locked.record);
+        locked.record.merged_digest = digest_of(&wanted.encode_to_vec());
+        locked.record.began_empty &= !overwrites;
+        logic::note_image(&mut locked.record, image);
+        Ok(Vec::new())
+    }
+
+    /// Stages the files in which an image differs from what was sent. The volume stays as it is.
+    pub(super) fn prepare(&self, image: &str, layer: &Layer) -> io::Result<()> {
+        let locked = self.lock()?;
+        // During the download, a task may have brought the image, or another call may have prepared it.
+        let is_prepared = Staging::prepared_layer(&self.beside, image).is_some();
+        if is_prepared || !logic::awaits(&locked.record, image) {
+            return Ok(());
+        }
+
+        let stage = || {
+            let staging = Staging::take_over_or_create(&self.beside, image, layer)?;
+            staging.fill(layer, |path| {
+                let versions = &locked.record.versions;
+                let wanted = staging.listing.get(path);
+                versions.is_empty() || versions.iter().any(|sent| sent.get(path) != wanted)
+            })?;
+            staging.keep_for(image, layer)
+        };
+        // The cause may be a full disk, which the files must not keep full.
+        stage().inspect_err(|_| drop(Staging::discard(&self.beside)))
     }
 
     /// Returns a folder that no earlier change has used, even within the same second.

@@ -7,6 +7,7 @@ use protocol::swarm::listed_entry::Kind;
 use super::{
     layer::{Layer, LayerEntry},
     merge::{FileAction, FileStep, FoundEntry, Merge},
+    staging::Staging,
     volume_files::{NewAccess, VolumeFiles},
 };
 use crate::engine::confinement::Confinement;
@@ -15,6 +16,8 @@ use crate::engine::confinement::Confinement;
 pub(super) struct FolderChange<'c> {
     pub(super) merge: &'c Merge,
     pub(super) files: &'c VolumeFiles,
+    /// It has each file that the merge writes.
+    pub(super) staging: &'c Staging,
     pub(super) confinement: &'c Confinement,
     /// The folder for the replaced and deleted files that may have no other copy.
     pub(super) aside: PathBuf,
@@ -53,7 +56,7 @@ impl FolderChange<'_> {
         }
     }
 
-    fn write(&self, path: &[u8], entry: &mut LayerEntry<'_, '_>) -> io::Result<()> {
+    fn write(&self, path: &[u8], entry: &LayerEntry<'_, '_>) -> io::Result<()> {
         let Some(step) = self.merge.steps.get(path) else { return Ok(()) };
         let Some(wanted) = self.merge.sent.get(path) else { return Ok(()) };
 
@@ -65,7 +68,10 @@ impl FolderChange<'_> {
         }
 
         match wanted.kind() {
-            Kind::File => self.files.write_file(path, entry, access),
+            Kind::File => {
+                let staged = self.staging.file(path).ok_or(io::ErrorKind::NotFound)?;
+                self.files.move_in(&staged, path, access)
+            }
             Kind::Folder => self.files.create_folder(path, access),
             Kind::Link => self.files.write_link(path, &wanted.content, owner),
         }

@@ -4,7 +4,7 @@
 use std::{
     fs::File,
     io::{self, BufReader, Read, Seek},
-    os::unix::ffi::OsStrExt,
+    os::{fd::AsRawFd, unix::ffi::OsStrExt},
     path::{Component, Path, PathBuf},
 };
 
@@ -16,10 +16,14 @@ use protocol::{
     swarm::{FolderListing, ListedEntry},
 };
 use ring::digest::{Context, Digest, SHA256};
+use rustix::fs::{AtFlags, CWD, linkat};
 use tar::{Archive, Entry, EntryType};
 use tokio::io::AsyncWriteExt;
 
 const BUFFER_BYTES: usize = 64 << 10;
+
+/// Most files are small, and each needs a buffer of zeros.
+const HASH_BUFFER_BYTES: usize = 16 << 10;
 
 /// An entry of a layer that is being read.
 pub(super) type LayerEntry<'a, 'f> = Entry<'a, BufReader<&'f File>>;
@@ -57,6 +61,14 @@ impl Layer {
             return Err(io::Error::other(format!("{image} has arrived damaged")));
         }
         Ok(Self(file.into_std().await))
+    }
+
+    /// Gives the file a name, and returns when its content is on the disk.
+    pub(super) fn save_as(&self, path: &Path) -> io::Result<()> {
+        self.0.sync_data()?;
+
+        let unnamed = format!("/proc/self/fd/{}", self.0.as_raw_fd());
+        Ok(linkat(CWD, unnamed, CWD, path, AtFlags::SYMLINK_FOLLOW)?)
     }
 
     /// Lists the content of the layer.
@@ -116,7 +128,7 @@ fn relative_path(path: &Path) -> io::Result<PathBuf> {
 /// Returns the SHA-256 hash of all data.
 pub(super) fn hash_of(mut data: impl Read) -> io::Result<Digest> {
     let mut hash = Context::new(&SHA256);
-    let mut buffer = vec![0; BUFFER_BYTES];
+    let mut buffer = [0; HASH_BUFFER_BYTES];
     loop {
         match data.read(&mut buffer)? {
             0 => return Ok(hash.finish()),

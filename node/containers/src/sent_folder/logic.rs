@@ -62,6 +62,13 @@ pub(super) fn need(record: &SentFolderRecord, wish: &TaskWish, unix_seconds: u64
     if is_due { Need::Change } else { Need::Nothing }
 }
 
+/// Whether a deployment has announced an image, and a task will merge it into the volume.
+pub(super) fn awaits(record: &SentFolderRecord, image: &str) -> bool {
+    let announcement = record.announcement.as_ref().filter(|announced| announced.image == image);
+
+    announcement.is_some_and(|announced| announced.overwrites || !record.versions.is_empty())
+}
+
 /// Records a wish that was dealt with. That ends the announcement of its image, and a restoration ends any.
 pub(super) fn note_wish(record: &mut SentFolderRecord, wish: &TaskWish) {
     let is_restoration = wish.restoration > record.restoration;

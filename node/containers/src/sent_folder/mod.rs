@@ -14,12 +14,17 @@ mod merge;
 mod open_files;
 pub(crate) mod parts;
 mod record;
+mod staging;
 mod summary;
 #[cfg(test)]
 mod tests;
 mod volume_files;
 
-use std::{io, path::PathBuf, time::SystemTime};
+use std::{
+    io,
+    path::PathBuf,
+    time::{Duration, SystemTime},
+};
 
 use actors_agent::agent::traits::{ExecutorError, StorageError};
 use node_os::blocking::spawn_blocking;
@@ -27,7 +32,7 @@ use protocol::swarm::{
     ArchivePart, CompareFolderRequest, DataPath, FolderComparison, LocalVolume,
     folder_comparison::State,
 };
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::timeout};
 
 pub(crate) use self::logic::TaskWish;
 #[cfg(test)]
@@ -37,6 +42,7 @@ use self::{
     image_note::ImageNote,
     layer::Layer,
     logic::{Need, describe_conflicts},
+    staging::Staging,
 };
 use crate::{
     EngineAddress, NodeEngine,
@@ -52,6 +58,9 @@ const RECOGNIZED_AT_START_BYTES_MAX: u64 = 256 << 20;
 
 /// How many deployed images of one request are compared with a volume.
 const CANDIDATES_MAX: usize = 4;
+
+/// How long an announcement waits for the staging of its files. The leader gives up on the call after five minutes.
+const PREPARATION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What the engine has under the name of a volume.
 enum FoundVolume {
@@ -87,11 +96,36 @@ pub(crate) async fn compare(
     for image in passed_on.iter().chain(&request.deployed_images).take(CANDIDATES_MAX) {
         recognize(node, &folder, image, u64::MAX).await;
     }
+    let announced = request.announced_image.clone();
     let comparison = blocking(&folder, move |folder| match encoded {
         Some(encoded) => folder.preview(&request, &client_listing::decode(encoded)?),
         None => folder.compare(&request, unix_seconds()),
     });
-    comparison.await.map_err(|error| failed(&error))
+    let comparison = comparison.await.map_err(|error| failed(&error))?;
+
+    if !announced.is_empty()
+        && let Ok(Err(error)) =
+            timeout(PREPARATION_TIMEOUT, prepare(node, &folder, announced)).await
+    {
+        // The task would fail in the same way, but only after the old container has stopped.
+        if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
+            return Err(failed(&"its disk has no room for the new files beside the old ones"));
+        }
+        tracing::info!(%error, "files of a volume not prepared, its task will write them");
+    }
+    Ok(comparison)
+}
+
+/// Stages the files of an announced image, so that its first task need not download and write them while its service is down.
+async fn prepare(node: &NodeEngine, folder: &VolumeFolder, image: String) -> io::Result<()> {
+    let record = blocking(folder, VolumeFolder::record).await?;
+    let is_prepared = Staging::prepared_layer(folder.beside(), &image).is_some();
+    if is_prepared || !logic::awaits(&record, &image) {
+        return Ok(());
+    }
+
+    let layer = Layer::download(&node.config.images, &image, folder.beside(), u64::MAX).await?;
+    blocking(folder, move |folder| folder.prepare(&image, &layer)).await
 }
 
 /// Returns some of the paths that count as data in a listed volume.
@@ -126,8 +160,14 @@ pub(crate) async fn update(
         return Ok(None);
     }
 
-    let download = Layer::download(&node.config.images, &wish.image, folder.beside(), u64::MAX);
-    let layer = download.await.map_err(failed)?;
+    let layer = match Staging::prepared_layer(folder.beside(), &wish.image) {
+        Some(layer) => layer,
+        None => {
+            let download =
+                Layer::download(&node.config.images, &wish.image, folder.beside(), u64::MAX);
+            download.await.map_err(failed)?
+        }
+    };
     let is_run = wish.service.is_none();
     let change =
         move |folder: &VolumeFolder| folder.change(&wish, &layer, &confinement, unix_seconds());

@@ -1,26 +1,27 @@
 //! Reads and writes the files of a volume. Running tasks can put links anywhere in it, so no step follows one.
 
 use std::{
-    cell::OnceCell,
+    cell::{OnceCell, RefCell},
     ffi::OsStr,
     fs::{self, File, Permissions},
-    io::{self, Read},
+    io,
     os::{
         fd::{AsRawFd, OwnedFd},
         unix::{
             ffi::OsStrExt,
-            fs::{MetadataExt, PermissionsExt},
+            fs::{MetadataExt, PermissionsExt, fchown},
         },
     },
     path::{Path, PathBuf},
+    rc::Rc,
 };
 
 use bytes::Bytes;
 use protocol::swarm::ListedEntry;
 use rustix::{
     fs::{
-        AtFlags, CWD, Gid, Mode, OFlags, Uid, chownat, linkat, mkdirat, openat, readlinkat,
-        renameat, symlinkat, syncfs, unlinkat,
+        AtFlags, CWD, Gid, Mode, OFlags, Uid, XattrFlags, chownat, fgetxattr, fsetxattr, linkat,
+        mkdirat, openat, readlinkat, renameat, statat, symlinkat, syncfs, unlinkat,
     },
     io::Errno,
 };
@@ -41,15 +42,24 @@ const FOLDER_FLAGS: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFl
 /// The permissions that sent files can have. The set-ID bits are not among them.
 const PERMISSIONS: u32 = 0o1777;
 
+/// The extended attributes of a folder that its new files get, each with the name that it has there.
+const INHERITED_ATTRIBUTES: [(&str, &str); 2] = [
+    ("security.selinux", "security.selinux"),
+    ("system.posix_acl_default", "system.posix_acl_access"),
+];
+const ATTRIBUTE_BYTES_MAX: usize = 4096;
+
 /// The directory of a volume.
 pub(super) struct VolumeFiles {
     directory: OwnedFd,
     open_files: OnceCell<OpenFiles>,
+    /// The folder of the last entry, with its path. Most entries follow one of the same folder.
+    last_folder: RefCell<Option<(PathBuf, Rc<OwnedFd>)>>,
 }
 
 /// A name in an open folder of a volume.
 struct NamedEntry<'p> {
-    folder: OwnedFd,
+    folder: Rc<OwnedFd>,
     name: &'p OsStr,
 }
 
@@ -63,32 +73,26 @@ pub(super) struct NewAccess {
 impl VolumeFiles {
     pub(super) fn open(directory: &Path) -> io::Result<Self> {
         let directory = openat(CWD, directory, FOLDER_FLAGS, Mode::empty())?;
-        Ok(Self { directory, open_files: OnceCell::new() })
+        Ok(Self { directory, open_files: OnceCell::new(), last_folder: RefCell::default() })
     }
 
-    /// Replaces or creates a file in one step. It keeps the owner of the file that it replaces, which the entry point
-    /// of an image may have chosen.
-    pub(super) fn write_file(
-        &self,
-        path: &[u8],
-        mut data: impl Read,
-        access: NewAccess,
-    ) -> io::Result<()> {
+    /// Replaces or creates a file in one step, with a `staged` one that is complete on the disk. It keeps the owner of the
+    /// file that it replaces, which the entry point of an image may have chosen.
+    pub(super) fn move_in(&self, staged: &Path, path: &[u8], access: NewAccess) -> io::Result<()> {
         let entry = self.entry(path)?;
-        let replaced = entry.handle().ok().and_then(|handle| handle.metadata().ok());
+        let replaced = statat(&entry.folder, entry.name, AtFlags::SYMLINK_NOFOLLOW);
         let owner =
-            replaced.map_or(access.owner, |old| HostOwner { uid: old.uid(), gid: old.gid() });
+            replaced.map_or(access.owner, |old| HostOwner { uid: old.st_uid, gid: old.st_gid });
+        let access = NewAccess { owner, ..access };
 
-        let unfinished = entry.unfinished()?;
-        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        let mut file = File::from(openat(&entry.folder, UNFINISHED_NAME, flags, Mode::RUSR)?);
-        io::copy(&mut data, &mut file)?;
-        unfinished.set_owner(owner);
-        file.set_permissions(Permissions::from_mode(access.mode & PERMISSIONS))?;
-        // After a power loss, an incomplete file would look like one that a task has written.
-        file.sync_data()?;
-
-        unfinished.rename_to(&entry)
+        let mut file = File::open(staged)?;
+        inherit_attributes(&entry.folder, &file);
+        access.give_to(&file)?;
+        match renameat(CWD, staged, &entry.folder, entry.name) {
+            // The volume is a disk of its own.
+            Err(Errno::XDEV) => entry.replace_by_copy(&mut file, access),
+            moved => Ok(moved?),
+        }
     }
 
     /// Replaces or creates a symbolic link in one step.
@@ -188,10 +192,19 @@ impl VolumeFiles {
         let mut names = Path::new(OsStr::from_bytes(path)).iter();
         let name = names.next_back().ok_or(Errno::INVAL)?;
 
+        let parent = names.as_path();
+        if let Some((known, folder)) = &*self.last_folder.borrow()
+            && known == parent
+        {
+            return Ok(NamedEntry { folder: folder.clone(), name });
+        }
+
         let mut folder = openat(&self.directory, ".", FOLDER_FLAGS, Mode::empty())?;
-        for inner in names {
+        for inner in parent {
             folder = openat(&folder, inner, FOLDER_FLAGS, Mode::empty())?;
         }
+        let folder = Rc::new(folder);
+        self.last_folder.replace(Some((parent.to_owned(), folder.clone())));
         Ok(NamedEntry { folder, name })
     }
 
@@ -284,7 +297,18 @@ impl NamedEntry<'_> {
             Ok(()) | Err(Errno::NOENT) => {}
             Err(error) => return Err(error.into()),
         }
-        Ok(NamedEntry { folder: self.folder.try_clone()?, name: UNFINISHED_NAME.as_ref() })
+        Ok(NamedEntry { folder: self.folder.clone(), name: UNFINISHED_NAME.as_ref() })
+    }
+
+    fn replace_by_copy(&self, source: &mut File, access: NewAccess) -> io::Result<()> {
+        let unfinished = self.unfinished()?;
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let mut file = File::from(openat(&self.folder, UNFINISHED_NAME, flags, Mode::RUSR)?);
+
+        io::copy(source, &mut file)?;
+        access.give_to(&file)?;
+        file.sync_data()?;
+        unfinished.rename_to(self)
     }
 
     /// Only root can give a file away. For the daemon of a rootless engine, its own files are those of root.
@@ -296,6 +320,26 @@ impl NamedEntry<'_> {
 
     fn rename_to(&self, target: &NamedEntry<'_>) -> io::Result<()> {
         Ok(renameat(&self.folder, self.name, &target.folder, target.name)?)
+    }
+}
+
+impl NewAccess {
+    /// As in [`NamedEntry::set_owner`], a change of the owner may fail.
+    fn give_to(self, file: &File) -> io::Result<()> {
+        fchown(file, Some(self.owner.uid), Some(self.owner.gid)).ok();
+        file.set_permissions(Permissions::from_mode(self.mode & PERMISSIONS))
+    }
+}
+
+/// Gives a file the SELinux label and the access list that it would have if it had been created in a folder.
+fn inherit_attributes(folder: &OwnedFd, file: &File) {
+    let mut value = [0; ATTRIBUTE_BYTES_MAX];
+
+    for (of_folder, of_file) in INHERITED_ATTRIBUTES {
+        // Most folders have neither.
+        if let Ok(length) = fgetxattr(folder, of_folder, &mut value[..]) {
+            fsetxattr(file, of_file, &value[..length], XattrFlags::empty()).ok();
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 
 mod databases;
 mod filled_folders;
+mod staging;
 
 use std::{
     collections::BTreeSet,
@@ -303,20 +304,21 @@ fn link_of_a_task_leads_no_write_out_of_the_volume() {
 
 #[test]
 fn interrupted_change_is_undone_by_the_next_task() {
-    let volume = TestVolume::filled_with("a=1 z/b=1");
-    // This folder has the name that a file has while it is written, so the change fails at `z/b`.
+    let first = "a=1 z/b->one";
+    let volume = TestVolume::filled_with(first);
+    // This folder has the name that a link has while it is written, so the change fails at `z/b`.
     let obstacle = volume.data().join("z/.swarm-unfinished");
     fs::create_dir(&obstacle).unwrap();
-    let second = "a=2 z/b=2";
+    let second = "a=2 z/b->two";
     volume
         .folder
         .change(&wish("web", second), &layer(second), &Confinement::default(), NOW)
         .unwrap_err();
-    assert_eq!(volume.files(), "a=2 z/b=1");
+    assert_eq!(volume.files(), "a=2 z/b->one");
 
-    volume.start("web", "a=1 z/b=1");
+    volume.start("web", first);
 
-    assert_eq!(volume.files(), "a=1 z/b=1");
+    assert_eq!(volume.files(), first);
 }
 
 #[test]

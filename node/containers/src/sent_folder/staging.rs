@@ -1,0 +1,145 @@
+//! The new files of a change, written beside the volume while the old container still runs.
+//!
+//! The change itself then only renames them. All of them reach the disk in one flush before that: after a power loss, an
+//! incomplete file in the volume would look like one that a task has written.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, DirBuilder, File},
+    io::{self, ErrorKind},
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+};
+
+use bytes::Bytes;
+use node_os::atomic_file::{MODE_PRIVATE, sync_folder, write_durable};
+use prost::Message;
+use protocol::swarm::{FolderListing, listed_entry::Kind};
+use rustix::fs::{statvfs, syncfs};
+
+use super::layer::Layer;
+
+const FOLDER: &str = "swarm-staged";
+const LAYER_FILE: &str = "layer";
+const LISTING_FILE: &str = "listing";
+
+/// It names the image, and exists only while all other files are complete.
+const IMAGE_FILE: &str = "image";
+
+/// The staged files of one image. Only the holder of the volume's record uses them.
+pub(super) struct Staging {
+    folder: PathBuf,
+    /// The content of the image. A staged file is named after its position here.
+    pub(super) listing: FolderListing,
+}
+
+impl Staging {
+    /// Returns the layer of an image whose files were prepared.
+    pub(super) fn prepared_layer(beside: &Path, image: &str) -> Option<Layer> {
+        let folder = beside.join(FOLDER);
+        if !is_prepared(&folder, image) {
+            return None;
+        }
+
+        let layer = File::open(folder.join(LAYER_FILE)).ok()?;
+        // The caller has no lock, so another preparation may have replaced the folder meanwhile.
+        is_prepared(&folder, image).then_some(Layer(layer))
+    }
+
+    /// Takes over the files that were prepared for an image, or else begins without any.
+    pub(super) fn take_over_or_create(
+        beside: &Path,
+        image: &str,
+        layer: &Layer,
+    ) -> io::Result<Self> {
+        let folder = beside.join(FOLDER);
+        if is_prepared(&folder, image)
+            && let Ok(listing) = read_listing(&folder)
+        {
+            fs::remove_file(folder.join(IMAGE_FILE))?;
+            sync_folder(&folder)?;
+            return Ok(Self { folder, listing });
+        }
+
+        Self::discard(beside)?;
+        DirBuilder::new().mode(0o700).create(&folder)?;
+        Ok(Self { folder, listing: layer.listing()? })
+    }
+
+    /// Deletes all staged files.
+    pub(super) fn discard(beside: &Path) -> io::Result<()> {
+        let folder = beside.join(FOLDER);
+
+        // The marker goes first, so that an interrupted removal leaves nothing that looks complete.
+        ignore_absence(fs::remove_file(folder.join(IMAGE_FILE)))?;
+        ignore_absence(fs::remove_dir_all(folder))
+    }
+
+    /// Returns where the file with a path of the volume is staged; `None` if the image has no file there.
+    pub(super) fn file(&self, path: &[u8]) -> Option<PathBuf> {
+        let entries = &self.listing.entries;
+        let position = entries.binary_search_by(|entry| (*entry.path).cmp(path)).ok()?;
+
+        (entries[position].kind() == Kind::File).then(|| self.folder.join(position.to_string()))
+    }
+
+    /// Stages the wanted files that are still missing. Returns when they are on the disk.
+    pub(super) fn fill(&self, layer: &Layer, is_wanted: impl Fn(&[u8]) -> bool) -> io::Result<()> {
+        let wanted = self.listing.entries.iter().filter(|entry| is_wanted(&entry.path));
+        let files = wanted.filter_map(|entry| Some((&*entry.path, self.file(&entry.path)?)));
+        let missing = BTreeMap::from_iter(files.filter(|(_, file)| !file.exists()));
+        if missing.is_empty() {
+            return Ok(());
+        }
+
+        let disk = statvfs(&self.folder)?;
+        check_room(layer, |path| missing.contains_key(path), disk.f_bavail * disk.f_frsize)?;
+
+        layer.for_each(|path, entry| match missing.get(path) {
+            Some(file) => io::copy(entry, &mut File::create(file)?).map(drop),
+            None => Ok(()),
+        })?;
+        Ok(syncfs(File::open(&self.folder)?)?)
+    }
+
+    /// Leaves the files and the layer to the task that will ask for the image.
+    pub(super) fn keep_for(self, image: &str, layer: &Layer) -> io::Result<()> {
+        layer.save_as(&self.folder.join(LAYER_FILE))?;
+        write_durable(&self.folder, LISTING_FILE, &self.listing.encode_to_vec(), MODE_PRIVATE)?;
+
+        write_durable(&self.folder, IMAGE_FILE, image.as_bytes(), MODE_PRIVATE)
+    }
+}
+
+fn read_listing(folder: &Path) -> io::Result<FolderListing> {
+    let bytes = Bytes::from(fs::read(folder.join(LISTING_FILE))?);
+    Ok(FolderListing::decode(bytes)?)
+}
+
+fn is_prepared(folder: &Path, image: &str) -> bool {
+    fs::read(folder.join(IMAGE_FILE)).is_ok_and(|named| named == image.as_bytes())
+}
+
+/// Fails if the wanted files do not fit. Writing them until the disk is full would harm the containers that run.
+pub(super) fn check_room(
+    layer: &Layer,
+    is_wanted: impl Fn(&[u8]) -> bool,
+    available_bytes: u64,
+) -> io::Result<()> {
+    let mut needed_bytes = 0;
+    layer.for_each(|path, entry| {
+        if is_wanted(path) {
+            needed_bytes += entry.size();
+        }
+        Ok(())
+    })?;
+
+    if needed_bytes > available_bytes { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
+}
+
+fn ignore_absence(removal: io::Result<()>) -> io::Result<()> {
+    match removal {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
+}

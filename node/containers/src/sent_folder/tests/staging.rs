@@ -1,0 +1,86 @@
+//! The files that an announcement prepares.
+
+use std::{fs, io::ErrorKind, os::unix::fs::MetadataExt};
+
+use super::{TestVolume, layer};
+use crate::sent_folder::staging::check_room;
+
+const OLD: &str = "a=1 b=1 same=1";
+const NEW: &str = "a=2 b=2 same=1";
+
+fn prepared_volume() -> TestVolume {
+    let volume = TestVolume::filled_with(OLD);
+    volume.announce(NEW, false);
+    volume.folder.prepare(NEW, &layer(NEW)).unwrap();
+    volume
+}
+
+fn staged_inodes(volume: &TestVolume) -> Vec<u64> {
+    let entries = fs::read_dir(volume.top.path().join("swarm-staged")).into_iter().flatten();
+    entries.map(|entry| entry.unwrap().metadata().unwrap().ino()).collect()
+}
+
+#[test]
+fn prepared_files_stay_outside_the_volume_until_the_task_renames_them() {
+    let volume = prepared_volume();
+    assert_eq!(volume.files(), OLD);
+    let staged = staged_inodes(&volume);
+
+    volume.start("web", NEW);
+
+    assert_eq!(volume.files(), NEW);
+    assert!(staged.contains(&volume.data().join("a").metadata().unwrap().ino()));
+    assert!(staged_inodes(&volume).is_empty());
+}
+
+#[test]
+fn file_that_a_task_writes_after_the_preparation_is_not_replaced() {
+    let volume = prepared_volume();
+    volume.write("a=mine");
+
+    volume.start("web", NEW);
+
+    assert!(volume.files().contains("a=mine"), "{}", volume.files());
+}
+
+#[test]
+fn files_that_were_prepared_for_another_image_are_not_used() {
+    let volume = prepared_volume();
+    let newest = "a=3 b=3 same=1";
+    volume.announce(newest, false);
+
+    volume.start("web", newest);
+
+    assert_eq!(volume.files(), newest);
+}
+
+#[test]
+fn files_of_an_interrupted_preparation_are_not_used() {
+    let volume = prepared_volume();
+    let staged = volume.top.path().join("swarm-staged");
+    fs::remove_file(staged.join("image")).unwrap();
+    fs::write(staged.join("0"), "").unwrap();
+
+    volume.start("web", NEW);
+
+    assert_eq!(volume.files(), NEW);
+}
+
+#[test]
+fn damaged_listing_of_a_preparation_is_not_used() {
+    let volume = prepared_volume();
+    fs::write(volume.top.path().join("swarm-staged/listing"), [0xff; 9]).unwrap();
+
+    volume.start("web", NEW);
+
+    assert_eq!(volume.files(), NEW);
+}
+
+#[test]
+fn only_the_changed_files_need_room() {
+    let layer = layer("changed=1234 same=12345678");
+    let is_changed = |path: &[u8]| path == b"changed";
+
+    assert!(check_room(&layer, is_changed, 4).is_ok());
+    assert_eq!(check_room(&layer, is_changed, 3).unwrap_err().kind(), ErrorKind::StorageFull);
+}
