@@ -1,6 +1,12 @@
 //! Gives the executor of one command the store and the nodes of the leader.
 
-use std::{cell::Cell, future::pending, slice, sync::Arc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    future::pending,
+    slice,
+    sync::Arc,
+    time::Duration,
+};
 
 use actors_placement::lost::is_lost;
 use actors_runtime::environment::Environment;
@@ -13,6 +19,7 @@ use project_plan::{Cluster, Fault};
 use protocol::{
     finding::{Finding, FindingCode},
     id::NodeId,
+    objects::Resource,
     swarm::{
         CommandStep, DiscardLogsRequest, ExecStart, ProjectCommand, RemoveLocalVolumeRequest,
         StopManner, VolumeCopy,
@@ -56,6 +63,8 @@ pub(super) struct LeaderCluster {
     began: Instant,
     /// The index of the log up to which `await_change` has reported changes.
     reported_index: Cell<u64>,
+    /// The stored form of the command that was last found current. Decoding it for each step would take quadratic time.
+    checked_form: RefCell<Option<Arc<Resource>>>,
 }
 
 impl LeaderCluster {
@@ -72,6 +81,7 @@ impl LeaderCluster {
             command: Arc::new(command),
             began: Instant::now(),
             reported_index: Cell::default(),
+            checked_form: RefCell::default(),
         }
     }
 
@@ -127,13 +137,24 @@ impl LeaderCluster {
         change: impl FnOnce(&mut Transaction, &ProjectCommand) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Fault> {
         let command = self.command.clone();
+        let checked = self.checked_form.borrow().clone();
         let written = self.store.transact(move |tx| {
-            progress::check_current(tx, &command)?;
-            change(tx, &command).map_err(|error| fault_of(&error))
+            let form = progress::stored_form(tx, &command);
+            let is_checked =
+                checked.zip(form.as_ref()).is_some_and(|(old, new)| Arc::ptr_eq(&old, new));
+            if !is_checked {
+                progress::check_current(tx, &command)?;
+            }
+
+            let value = change(tx, &command).map_err(|error| fault_of(&error))?;
+            Ok::<_, Fault>((value, form))
         });
 
         match written.await {
-            Ok(value) => Ok(value),
+            Ok((value, form)) => {
+                self.checked_form.replace(form);
+                Ok(value)
+            }
             Err(TransactError::Aborted(fault)) => Err(fault),
             Err(error @ TransactError::TooLarge { .. }) => Err(Fault::Refused(error.to_string())),
             Err(error) => Err(Interruption(error.to_string()).into()),

@@ -1,9 +1,10 @@
 //! Stores how far a command has come, and decides how long it is kept.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
+use protocol::objects::Resource;
 use protocol::swarm::{ProjectCommand, project_command::State};
 use rollout::manner::Interruption;
 
@@ -45,6 +46,14 @@ pub(crate) fn check_current(view: &View, command: &ProjectCommand) -> Result<(),
         }
         Some(_) | None => Err(Interruption("the command has changed".to_owned())),
     }
+}
+
+/// Returns the stored form of a command, which stays the same object until the command is written.
+pub(crate) fn stored_form(view: &View, command: &ProjectCommand) -> Option<Arc<Resource>> {
+    let key = commands::key(&command.project, &command.id);
+    let (_, resource) = view.states::<ProjectCommand>(&key).find(|(found, _)| *found == key)?;
+
+    Some(resource.clone())
 }
 
 /// Stores a command that has begun a stage, or has ended.
