@@ -293,15 +293,17 @@ async fn print(
             Some(held) => held.add(arrived),
             None => arrived,
         };
+        let mut outputs = Vec::new();
         for line in lines.into_iter().filter(|line| flags.shows(line)) {
             summary.add(&line);
             let origin = match flags.raw {
                 true => String::new(),
                 false => names.origin(client, &line).await,
             };
-            if !printer::write(printer.message(&line, &origin))? {
-                return Ok(LogSummary { has_gaps: true, ..summary });
-            }
+            outputs.extend(printer.message(&line, &origin));
+        }
+        if !printer::write(outputs)? {
+            return Ok(LogSummary { has_gaps: true, ..summary });
         }
 
         if is_last {

@@ -64,9 +64,17 @@ fn sortable(time: Timestamp) -> String {
     format!("{}.{:09}Z ", second.trim_end_matches('Z'), time.nanos)
 }
 
-/// Writes output. Returns false if the reader has closed the pipe.
+/// Writes output, with one call for neighbours of the same stream. Returns false if the reader has closed the pipe.
 pub(super) fn write(outputs: impl IntoIterator<Item = LogOutput>) -> Result<bool, Error> {
+    let mut joined = Vec::<LogOutput>::new();
     for (stream, bytes) in outputs {
+        match joined.last_mut() {
+            Some((last, earlier)) if *last == stream => earlier.extend(bytes),
+            Some(_) | None => joined.push((stream, bytes)),
+        }
+    }
+
+    for (stream, bytes) in joined {
         let has_reader = match stream {
             LogStream::Stderr => raw::to_stderr(&bytes)?,
             LogStream::Stdout | LogStream::Unknown => raw::to_stdout(&bytes)?,

@@ -31,6 +31,9 @@ use crate::text;
 /// How many parts the thread that reads an archive can be ahead of the connection.
 const QUEUED_PARTS_MAX: usize = 4;
 
+/// How many parts that have arrived are written together. Each write is handed to another thread.
+const WRITTEN_PARTS_MAX: usize = 16;
+
 /// `volume export`.
 #[derive(Args)]
 pub(crate) struct ExportVolume {
@@ -141,17 +144,22 @@ async fn download(
     request: ExportVolumeRequest,
     mut output: impl Write + Send + 'static,
 ) -> Result<(), Error> {
-    let mut parts =
-        client.volume_data().export_volume(request).await.map_err(call_error)?.into_inner();
+    let answer = client.volume_data().export_volume(request).await.map_err(call_error)?;
+    let mut parts = answer.into_inner().ready_chunks(WRITTEN_PARTS_MAX);
 
     let mut checksum = ArchiveChecksum::default();
     let mut is_complete = false;
-    while let Some(part) = parts.message().await.map_err(call_error)? {
-        is_complete = checksum.verify(&part).map_err(|why| Error::Failed(why.to_owned()))?;
-        if !part.warning.is_empty() {
-            text::findings::print(&[FindingCode::VolumeTransfer.general(&part.warning)]);
+    while let Some(arrived) = parts.next().await {
+        let mut data = Vec::with_capacity(arrived.len() * PART_BYTES_MAX);
+        for part in arrived {
+            let part = part.map_err(call_error)?;
+            is_complete = checksum.verify(&part).map_err(|why| Error::Failed(why.to_owned()))?;
+            if !part.warning.is_empty() {
+                text::findings::print(&[FindingCode::VolumeTransfer.general(&part.warning)]);
+            }
+            data.extend_from_slice(&part.data);
         }
-        output = write_part(output, part).await.map_err(unwritable)?;
+        output = write_data(output, data).await.map_err(unwritable)?;
     }
 
     if !is_complete {
@@ -160,11 +168,11 @@ async fn download(
     Ok(())
 }
 
-/// Writes a part of the archive to `output`, and returns `output` for the next part. The write runs on another
+/// Writes a piece of the archive to `output`, and returns `output` for the next one. The write runs on another
 /// thread: a slow reader can block it, and this thread must keep answering the pings of the connection.
-async fn write_part<W: Write + Send + 'static>(mut output: W, part: ArchivePart) -> io::Result<W> {
+async fn write_data<W: Write + Send + 'static>(mut output: W, data: Vec<u8>) -> io::Result<W> {
     let writing = spawn_blocking(move || {
-        output.write_all(&part.data)?;
+        output.write_all(&data)?;
         output.flush()?;
         Ok(output)
     });

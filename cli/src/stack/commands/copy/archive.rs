@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File, Permissions},
-    io::{self, Seek},
+    io::{self, BufReader, BufWriter, Seek},
     os::unix::fs::{MetadataExt, PermissionsExt, chown},
     path::{Component, Path},
 };
@@ -10,6 +10,9 @@ use std::{
 use nix::{sys::stat::Mode, unistd::mkfifo};
 
 use crate::image::archive::scratch_file;
+
+/// The library copies in steps of 8 KiB, and each would be a system call.
+const BUFFER_BYTES: usize = 256 << 10;
 
 /// The setuid and setgid bits.
 const SET_ID_BITS: u32 = 0o6000;
@@ -23,7 +26,7 @@ pub(super) enum Owners {
 
 /// Returns an archive in which `source` has another name. An empty name stands for only the content of a folder.
 pub(super) fn pack(source: &Path, name: &Path) -> io::Result<File> {
-    let mut archive = tar::Builder::new(scratch_file()?);
+    let mut archive = tar::Builder::new(BufWriter::with_capacity(BUFFER_BYTES, scratch_file()?));
     archive.follow_symlinks(false);
     archive.sparse(false);
 
@@ -32,7 +35,7 @@ pub(super) fn pack(source: &Path, name: &Path) -> io::Result<File> {
     } else {
         archive.append_path_with_name(source, name)?;
     }
-    archive.into_inner()
+    Ok(archive.into_inner()?.into_inner()?)
 }
 
 /// Unpacks a tar archive, so that its first entry, a file or a folder, ends up at the path `target`. A folder is merged
@@ -58,7 +61,7 @@ pub(super) fn unpack(mut file: File, target: &Path, owners: Owners) -> io::Resul
     let scratch = tempfile::tempdir_in(Path::new(".").join(scratch_parent))?;
     let unpacked = scratch.path().join("archive");
 
-    let mut archive = tar::Archive::new(&file);
+    let mut archive = tar::Archive::new(BufReader::with_capacity(BUFFER_BYTES, &file));
     archive.set_preserve_permissions(true);
     archive.set_preserve_ownerships(owners == Owners::OfArchive);
     if owners == Owners::ThisUser {
