@@ -143,6 +143,40 @@ fn only_manager_is_repaired_and_keeps_its_task() {
 }
 
 #[test]
+fn only_manager_without_its_log_says_so_and_so_does_a_repair() {
+    let mut manager = Daemon::start();
+    stop_with_marked_end(&mut manager);
+    let segment = manager.state().join(SEGMENT);
+    let elsewhere = manager.state().with_file_name("moved");
+    fs::rename(&segment, &elsewhere).expect("a file");
+
+    let (status, said) = ends(&mut manager.command());
+    assert!(!status.success() && said.contains("is missing"), "{said}");
+    assert!(swarmd_on(&manager, "repair -d").unwrap_err().contains("is missing"));
+
+    fs::rename(&elsewhere, &segment).expect("a file");
+    manager.launch();
+    manager.swarmctl("node ls");
+}
+
+#[test]
+fn unreadable_end_of_the_log_is_not_dropped_in_silence() {
+    let mut manager = Daemon::start();
+    stop_with_marked_end(&mut manager);
+    let path = manager.state().join(SEGMENT);
+    let mut segment = fs::read(&path).expect("a manager has a log");
+    let after_end = last_written_byte(&segment) + PAGE_BYTES;
+    segment[after_end] = 1;
+    fs::write(&path, segment).expect("a file");
+
+    manager.launch();
+
+    eventually("a warning", || {
+        require(manager.log().contains("dropped the unreadable end"), "none yet")
+    });
+}
+
+#[test]
 fn locked_manager_keeps_the_unlock_key_whose_entry_was_lost() {
     let mut manager = Daemon::start();
     manager.swarmctl("cluster update --autolock");

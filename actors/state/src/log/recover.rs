@@ -142,6 +142,13 @@ async fn truncate_tail(
     let bytes = usize::try_from(last.end.offset - last.tail).expect("a segment fits in memory");
     file.write(last.tail, &file.read(last.tail, bytes)?)?;
     if last.dirty {
+        tracing::warn!(
+            file = file.name(),
+            offset = last.end.offset,
+            "dropped the unreadable end of the raft log. After a power cut, that is a write which was \
+             never confirmed. Otherwise the disk has damaged the last change: check the disk, and \
+             repeat that change"
+        );
         let zeros = vec![0; ZERO_BYTES];
         let (mut at, end) = (last.end.offset, file.len()?);
         while at < end {

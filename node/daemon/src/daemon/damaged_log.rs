@@ -1,4 +1,4 @@
-//! Says what to do about a damaged raft log. That depends on whether other managers hold the state too.
+//! Says what to do about a damaged or missing raft log. That depends on whether other managers hold the state too.
 
 use std::path::Path;
 
@@ -71,4 +71,14 @@ pub(super) fn advice(state: &Path, own_id: &NodeId, remotes: &PersistentRemotes)
             remedy::repair_log(state.display())
         ),
     }
+}
+
+/// Returns the error for a manager that has no log, and knows no other manager to get the state from.
+pub(crate) fn missing_log(state: &Path) -> String {
+    format!(
+        "the raft log in {} is missing. If it is on another disk or was moved, put it back. If another \
+         manager works, start swarmd with --join-addr and the address of that one. Otherwise restore \
+         a backup with `swarmd restore`",
+        state.join(RAFT).display()
+    )
 }

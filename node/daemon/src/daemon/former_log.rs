@@ -22,7 +22,7 @@ use crate::{
 
 /// Whether a folder contains a log. A log whose creation was interrupted by a crash does not count,
 /// because its raft ID is unknown.
-pub(super) fn has_log(folder: &Path) -> Result<bool> {
+pub(crate) fn has_log(folder: &Path) -> Result<bool> {
     let names = FileDisk::new(folder).list().context("cannot read raft directory")?;
     Ok(!log::is_uninitialized(names))
 }

@@ -5,7 +5,7 @@ mod address_announcer;
 mod agent;
 pub(crate) mod damaged_log;
 mod executor;
-mod former_log;
+pub(crate) mod former_log;
 mod issuer_selector;
 mod key_keeper;
 mod links;

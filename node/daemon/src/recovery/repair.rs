@@ -37,7 +37,11 @@ use super::{
 };
 use crate::{
     configuration::Configuration,
-    daemon::{damaged_log::OtherManagers, log_replacement::LogReplacement},
+    daemon::{
+        damaged_log::{OtherManagers, missing_log},
+        former_log::has_log,
+        log_replacement::LogReplacement,
+    },
     state_directory::{CERTIFICATES, RAFT, StateDirectory},
 };
 
@@ -73,7 +77,7 @@ pub async fn repair(options: RepairOptions, configuration: &Configuration) -> Re
         "an earlier repair was interrupted after it had written the new log: start swarmd, which \
          completes it"
     );
-    ensure!(path.join(RAFT).is_dir(), "{} has no raft log", path.display());
+    ensure!(path.join(RAFT).is_dir() && has_log(&path.join(RAFT))?, missing_log(path));
 
     let identity = open_identity(&path.join(CERTIFICATES), options.unlock_key_file.as_deref())?;
     let LoggedState { view, members, damage } = read_state(&path.join(RAFT), &identity)?;

@@ -16,7 +16,7 @@ use actors_state::{
     raft::{self, RaftNode},
     store::Store,
 };
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use futures_util::{FutureExt, future::OptionFuture};
 use node_api::{
     metrics,
@@ -47,6 +47,7 @@ use super::{
     NodeContext, STOP_TIMEOUT,
     address_announcer::AddressAnnouncer,
     agent::{address_sources, ip_of},
+    damaged_log,
     former_log::has_log,
     key_keeper::KeyKeeper,
     peer_tasks::{PeerTasks, PeerThreads},
@@ -91,11 +92,20 @@ struct ManagerListeners {
 }
 
 impl ManagerRuntime {
-    /// Whether this node is a manager that has not joined a raft group yet.
+    /// Whether this node is a manager that has not joined a raft group yet. Fails if it knows no manager but itself,
+    /// and so has lost the only log.
     pub(super) fn needs_join(node: &NodeContext, identity: &Identity) -> Result<bool> {
         let is_manager = identity.subject().role == NodeRole::Manager;
         let founds = identity.root_key_pem.is_some();
-        Ok(is_manager && !founds && !has_log(&node.state.folder(RAFT)?)?)
+        if !is_manager || founds || has_log(&node.state.folder(RAFT)?)? {
+            return Ok(false);
+        }
+
+        let knows_others =
+            node.remotes.peers().iter().any(|peer| peer.node_id != identity.node_id().as_str());
+        let has_joined = JoinedMember::load(&node.state.folder(RAFT)?).is_some();
+        ensure!(knows_others || has_joined, damaged_log::missing_log(node.state.path()));
+        Ok(true)
     }
 
     /// Starts every part. A manager without a log first joins the raft group, unless it creates a cluster.
