@@ -60,6 +60,7 @@ mod sent_file;
 pub mod sent_folder;
 mod service_status;
 pub mod settings;
+pub mod size;
 mod spec;
 pub mod stall;
 pub mod state;

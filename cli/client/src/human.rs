@@ -1,6 +1,7 @@
 //! Ages and sizes as people read them.
 
 use prost_types::Timestamp;
+pub use protocol::size::describe as bytes;
 
 const MINUTE: i64 = 60;
 const HOUR: i64 = 60 * MINUTE;
@@ -32,28 +33,6 @@ pub fn relative(time: &Timestamp, now: &Timestamp) -> String {
         _ if seconds < 2 * YEAR => format!("2 years {direction}"),
         _ if seconds < 37 * YEAR => many(YEAR, "years"),
         _ => format!("a long while {direction}"),
-    }
-}
-
-/// Writes a number of bytes in its largest binary unit, with one decimal below ten.
-pub fn bytes(bytes: i64) -> String {
-    let mut value = bytes as f64;
-    let mut units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"].into_iter();
-    let mut unit = units.next().unwrap_or_default();
-    if bytes < 10 {
-        return format!("{bytes} B");
-    }
-    while value >= 1024.0 {
-        let Some(larger) = units.next() else { break };
-        value /= 1024.0;
-        unit = larger;
-    }
-    // Rounded half up to one decimal, as SwarmKit does.
-    let value = (value * 10.0 + 0.5).floor() / 10.0;
-    if value < 10.0 && unit != "B" {
-        format!("{value:.1} {unit}")
-    } else {
-        format!("{value:.0} {unit}")
     }
 }
 

@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use self::docker::EngineObstacle;
 
 pub use cluster_volumes::ClusterVolumes;
-pub use disks::watch_disks;
+pub use disks::{WatchedFolders, watch_disks};
 pub use kept_logs::KeptLogs;
 pub use memory::watch_memory;
 pub use node_containers::{self as docker, ExecutorKind};

@@ -1,6 +1,6 @@
 //! Tells how full a file system is, in bytes or in inodes (`docs/operate/node-health.md#disk-space`).
 
-use std::path::Path;
+use std::{os::unix::fs::MetadataExt, path::Path};
 
 use nix::sys::statvfs::statvfs;
 
@@ -52,11 +52,21 @@ impl Capacity {
     }
 }
 
-/// Returns the level of the file system of `folder`, unless that is not accessible. This blocks.
+/// How full one file system is.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DiskSpace {
+    /// The same for all folders of the file system.
+    pub device: u64,
+    pub level: SpaceLevel,
+    pub available_bytes: u64,
+    pub size_bytes: u64,
+}
+
+/// Measures the file system of `folder`, unless that is not accessible. This blocks.
 ///
 /// The `previous` level lasts until half as much again as its threshold is available, so that
 /// usage near a threshold does not change the level again and again.
-pub fn space_level(folder: &Path, previous: SpaceLevel) -> Option<SpaceLevel> {
+pub fn measure(folder: &Path, previous: SpaceLevel) -> Option<DiskSpace> {
     let found = statvfs(folder).ok()?;
     let block_bytes = u128::from(found.fragment_size());
 
@@ -65,7 +75,12 @@ pub fn space_level(folder: &Path, previous: SpaceLevel) -> Option<SpaceLevel> {
         total: u128::from(found.blocks()) * block_bytes,
     };
     let inodes = Capacity { available: found.files_free().into(), total: found.files().into() };
-    Some(bytes.level(&BYTE_CAPS, previous).max(inodes.level(&INODE_CAPS, previous)))
+    Some(DiskSpace {
+        device: folder.metadata().ok()?.dev(),
+        level: bytes.level(&BYTE_CAPS, previous).max(inodes.level(&INODE_CAPS, previous)),
+        available_bytes: bytes.available.try_into().unwrap_or(u64::MAX),
+        size_bytes: bytes.total.try_into().unwrap_or(u64::MAX),
+    })
 }
 
 #[cfg(test)]

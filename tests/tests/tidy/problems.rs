@@ -26,9 +26,8 @@ fn missing(names: impl Iterator<Item = String>) -> Vec<String> {
 #[test]
 fn every_cause_is_explained() {
     let causes = (1..).map_while(|number| Cause::try_from(number).ok());
-    let listed = causes.filter(|cause| *cause != Cause::FailedDeployment);
 
-    let names = listed.map(|cause| cause.as_str_name().to_lowercase());
+    let names = causes.map(|cause| cause.as_str_name().to_lowercase());
     assert_none(&format!("causes that {PAGE} lacks"), &missing(names));
 }
 

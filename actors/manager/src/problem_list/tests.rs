@@ -7,6 +7,7 @@ use actors_state::store::Transaction;
 use problems::effects_text;
 use prost_types::Timestamp;
 use protocol::{
+    condition::{ConditionKind, NodeCondition},
     id::NodeId,
     objects::{Cluster, Node, Service, Task, TaskState},
     release::Release,
@@ -16,6 +17,7 @@ use protocol::{
         ProxyStatus, Stack, StackRevision,
         problem::{Cause, Severity},
     },
+    swarm::{RevisionKind, TightDisk, stack_revision},
     wire::{self, node_status::State},
 };
 use rollout::NAMESPACE_LABEL;
@@ -154,6 +156,56 @@ fn each_bad_vital_sign_is_a_problem() {
 
         assert!(problems::needs_attention(&problem), "{problem:?}");
     }
+}
+
+#[test]
+fn shared_disk_has_one_problem_with_one_cause_while_it_fills_up() {
+    let disk = TightDisk {
+        has_state: true,
+        has_engine: true,
+        has_volumes: true,
+        available_bytes: 4 << 20,
+        size_bytes: 100 << 30,
+        largest_volume: "shop_db".into(),
+        largest_volume_bytes: 80 << 30,
+    };
+    let mut cluster = TestCluster::new();
+    cluster.vitals.tight_disks = vec![disk];
+    cluster.vitals.disk_size_bytes = 100 << 30;
+    assert_eq!(cluster.only_problem(Cause::EngineDisk).severity(), Severity::Warning);
+
+    let mut description = wire::NodeDescription::default();
+    for kind in [ConditionKind::EngineDiskFull, ConditionKind::VolumeDiskFull] {
+        description.set_condition(NodeCondition::new(kind, "it is full"));
+    }
+    let mut full = Node::clone(cluster.store.node(&"n".into()).unwrap());
+    full.description = Some(description.into());
+    cluster.store.update(full).unwrap();
+
+    let problem = cluster.only_problem(Cause::EngineDisk);
+    assert_eq!(problem.reason, "it is full; 4.0 MiB of 100 GiB are free");
+    assert!(problem.full_reason.ends_with("is shop_db, with at least 80 GiB"), "{problem:?}");
+}
+
+#[test]
+fn failed_deployment_is_advice_until_the_next_one() {
+    let mut cluster = TestCluster::new();
+    let revision = |state: stack_revision::State, kind: RevisionKind| {
+        let mut revision = StackRevision { state: state.into(), ..Default::default() };
+        revision.set_kind(kind);
+        revision
+    };
+    let mut stack = Stack { name: "shop".into(), ..Default::default() };
+    stack.revisions = vec![
+        revision(stack_revision::State::Completed, RevisionKind::AutomaticRollback),
+        revision(stack_revision::State::Failed, RevisionKind::default()),
+    ];
+    cluster.store.put_state("shop", &stack).unwrap();
+    assert_eq!(cluster.only_problem(Cause::FailedDeployment).severity(), Severity::Advice);
+
+    stack.revisions.insert(0, revision(stack_revision::State::Completed, RevisionKind::default()));
+    cluster.store.put_state("shop", &stack).unwrap();
+    assert_eq!(cluster.problems(), []);
 }
 
 #[test]

@@ -6,8 +6,11 @@ use actors_agent::agent::traits::VitalSigns;
 use actors_state::raft::RaftGroup;
 use futures_util::future::LocalBoxFuture;
 use node_os::{audit::AuditLog, memory::kill_count};
-use protocol::swarm::NodeVitals;
-use tokio::time::{Instant, timeout};
+use protocol::swarm::{NodeVitals, TightDisk};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
 
 use super::{MetricSources, RESPONSE_TIMEOUT, latency, storage::read_disk_space};
 
@@ -56,6 +59,8 @@ pub struct VitalsMeter {
     audit: AuditLog,
     state_directory: PathBuf,
     history: RefCell<CountHistory>,
+    /// What the watcher of the disks has last measured.
+    pub tight_disks: watch::Sender<Vec<TightDisk>>,
 }
 
 impl VitalsMeter {
@@ -65,7 +70,14 @@ impl VitalsMeter {
         audit: AuditLog,
         state_directory: PathBuf,
     ) -> Self {
-        Self { sources, group, audit, state_directory, history: RefCell::default() }
+        Self {
+            sources,
+            group,
+            audit,
+            state_directory,
+            history: RefCell::default(),
+            tight_disks: watch::Sender::default(),
+        }
     }
 
     /// Records the counters. The owner calls this every [`VITALS_SAMPLE_INTERVAL`].
@@ -90,6 +102,7 @@ impl VitalsMeter {
             memory_kills: recent.memory_kills,
             lost_audit_lines: recent.lost_audit_lines,
             is_disk_stalled: self.sources.manager.load().is_some() && self.group.is_disk_stalled(),
+            tight_disks: self.tight_disks.borrow().clone(),
             ..Default::default()
         };
 

@@ -63,7 +63,7 @@ fn rejects(denied: &AccessDenied, forwarder: &NodeId) -> bool {
         AccessDenied::Peer(Removed(id) | Unknown(id) | Demoted(id))
             | AccessDenied::Expired(id)
             | AccessDenied::Early(id)
-            | AccessDenied::Ended(id)
+            | AccessDenied::Ended { node_id: id, .. }
             if id == forwarder
     );
     is_named || matches!(denied, AccessDenied::Forwarder(_))

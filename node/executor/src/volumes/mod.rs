@@ -19,6 +19,8 @@ mod transfer;
 mod unchanged;
 mod usage;
 
+pub(crate) use usage::measure_all;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,

@@ -71,7 +71,7 @@ pub(super) fn is_plain(volume: &LocalVolume) -> bool {
 
 /// Measures all folders within [`READING_TIME`]. A short first pass finishes the small folders, so that the large
 /// folders can share all of the remaining time.
-fn measure_all(folders: &[PathBuf]) -> Vec<Option<VolumeUsage>> {
+pub(crate) fn measure_all(folders: &[PathBuf]) -> Vec<Option<VolumeUsage>> {
     let start = Instant::now();
     let mut usages = vec![None; folders.len()];
 

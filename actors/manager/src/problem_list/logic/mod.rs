@@ -4,7 +4,9 @@
 mod cluster;
 mod deployed_harms;
 mod deployments;
+mod disks;
 mod exposure;
+pub(crate) mod failed_deployments;
 mod http;
 mod machines;
 mod network_volumes;
@@ -60,6 +62,7 @@ pub fn find(facts: &ProblemFacts<'_>) -> ProblemList {
 
     // Each of these leaves out what an earlier problem explains.
     found.extend(machines::problems(facts, &found));
+    disks::merge_problems(facts, &mut found);
     found.extend(deployments::stuck_services(facts, &found));
     found.extend(deployments::stuck_projects(facts, &found));
     found.extend(http::problems(facts, &found));
@@ -68,6 +71,7 @@ pub fn find(facts: &ProblemFacts<'_>) -> ProblemList {
     found.extend(network_volumes::problems(facts));
     found.extend(plain_traffic::problems(facts.view));
     found.extend(exposure::problems(facts));
+    found.extend(failed_deployments::advice(facts.view));
 
     let found = problems::attribute_to_nodes(found, facts.summary, |service| {
         facts.node_without_engine(service)

@@ -1,5 +1,7 @@
 //! Watches the disks of the engine and of local volumes, and turns their levels into conditions of the node.
 
+mod tight;
+
 use std::{
     collections::BTreeMap,
     fs,
@@ -12,53 +14,72 @@ use node_containers::EngineFolders;
 use node_os::{
     background::supervise,
     blocking::spawn_blocking,
-    disk_space::{SpaceLevel, space_level},
+    disk_space::{self, DiskSpace, SpaceLevel},
     mount_table::{MOUNT_TABLE, mounts_below},
 };
-use protocol::condition::{ConditionKind, NodeCondition};
+use protocol::{
+    condition::{ConditionKind, NodeCondition},
+    swarm::TightDisk,
+};
 use tokio::{sync::watch, time::sleep};
+
+use self::tight::LargestVolumes;
 
 const MEASURE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The types of mounted volumes that are measured. A lost file server would block the measurement of all disks.
 const LOCAL_FILE_SYSTEMS: [&str; 7] = ["btrfs", "ext3", "ext4", "f2fs", "tmpfs", "xfs", "zfs"];
 
-/// The level of the file system of each folder.
-type FolderLevels = BTreeMap<PathBuf, SpaceLevel>;
+/// The file system of each folder.
+type FolderDisks = BTreeMap<PathBuf, DiskSpace>;
 
 /// One measurement of all watched disks.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct DiskLevels {
-    engine: FolderLevels,
-    volumes: FolderLevels,
+    state: FolderDisks,
+    engine: FolderDisks,
+    volumes: FolderDisks,
+    /// The folders in which each volume has a folder with its name.
+    volume_parents: Vec<PathBuf>,
 }
 
-/// Starts a child of `tree` that measures the disks, and returns their conditions. `volume_folder` has the volumes
-/// of processes.
+/// The folders whose disks are watched.
+#[derive(Clone)]
+pub struct WatchedFolders {
+    pub state: PathBuf,
+    pub engine: watch::Receiver<Option<EngineFolders>>,
+    /// It has the volumes of processes.
+    pub volumes: PathBuf,
+}
+
+/// Starts a child of `tree` that measures the disks, and returns their conditions. Conditions have no figures, so `figures`
+/// gets those.
 pub fn watch_disks(
     tree: &Tree,
-    engine: watch::Receiver<Option<EngineFolders>>,
-    volume_folder: PathBuf,
+    folders: WatchedFolders,
+    figures: watch::Sender<Vec<TightDisk>>,
 ) -> watch::Receiver<Vec<NodeCondition>> {
     let (sender, conditions) = watch::channel(Vec::new());
     supervise(tree, "disk-watcher", move || {
-        keep_measuring(engine.clone(), volume_folder.clone(), sender.clone())
+        keep_measuring(folders.clone(), sender.clone(), figures.clone())
     });
     conditions
 }
 
 async fn keep_measuring(
-    engine: watch::Receiver<Option<EngineFolders>>,
-    volume_folder: PathBuf,
+    folders: WatchedFolders,
     published: watch::Sender<Vec<NodeCondition>>,
+    figures: watch::Sender<Vec<TightDisk>>,
 ) {
     let mut levels = DiskLevels::default();
+    let mut largest = LargestVolumes::default();
     loop {
-        let engine = engine.borrow().clone();
-        let volume_folder = volume_folder.clone();
-        let measurement = spawn_blocking(move || levels.measure_again(engine, volume_folder));
-        let Ok(measured) = measurement.await else { return };
+        let folders = folders.clone();
+        let Ok(measured) = spawn_blocking(move || levels.measure_again(folders)).await else {
+            return;
+        };
         levels = measured;
+        figures.send_replace(tight::disks(&levels, &largest));
 
         let conditions = levels.conditions();
         if conditions != *published.borrow() {
@@ -67,14 +88,24 @@ async fn keep_measuring(
             }
             published.send_replace(conditions);
         }
+
+        // This can take seconds, so it follows the conditions.
+        if largest.is_due(&levels) {
+            let levels = levels.clone();
+            let Ok(found) = spawn_blocking(move || LargestVolumes::find(&levels)).await else {
+                return;
+            };
+            largest = found;
+        }
         sleep(MEASURE_INTERVAL).await;
     }
 }
 
 impl DiskLevels {
-    fn measure_again(&self, engine: Option<EngineFolders>, volume_folder: PathBuf) -> Self {
+    fn measure_again(&self, folders: WatchedFolders) -> Self {
+        let engine = folders.engine.borrow().clone();
         let mut engine_folders = Vec::new();
-        let mut volume_folders = vec![volume_folder];
+        let mut volume_folders = vec![folders.volumes];
         if let Some(EngineFolders { root, images }) = engine {
             volume_folders.push(root.join("volumes"));
             engine_folders.extend([root, images]);
@@ -84,8 +115,10 @@ impl DiskLevels {
         let volume_disks =
             volume_folders.iter().flat_map(|folder| disks_of_volumes(folder, &mount_table));
         Self {
+            state: measure(vec![folders.state], &self.state),
             engine: measure(engine_folders, &self.engine),
             volumes: measure(volume_disks.collect(), &self.volumes),
+            volume_parents: volume_folders,
         }
     }
 
@@ -98,22 +131,27 @@ impl DiskLevels {
     }
 }
 
-fn measure(folders: Vec<PathBuf>, previous: &FolderLevels) -> FolderLevels {
+fn measure(folders: Vec<PathBuf>, previous: &FolderDisks) -> FolderDisks {
     let levels = folders.into_iter().filter_map(|folder| {
-        let level = space_level(&folder, previous.get(&folder).copied().unwrap_or_default())?;
-        Some((folder, level))
+        let before = previous.get(&folder).map(|space| space.level).unwrap_or_default();
+        let space = disk_space::measure(&folder, before)?;
+        Some((folder, space))
     });
     levels.collect()
 }
 
+fn fullest(disks: &FolderDisks) -> Option<(&PathBuf, &DiskSpace)> {
+    disks.iter().max_by_key(|(_, space)| space.level)
+}
+
 /// Returns the condition of the fullest file system, if an operator has to act.
 fn condition(
-    levels: &FolderLevels,
+    levels: &FolderDisks,
     low: ConditionKind,
     full: ConditionKind,
 ) -> Option<NodeCondition> {
-    let (folder, level) = levels.iter().max_by_key(|(_, level)| **level)?;
-    let (kind, amount) = match level {
+    let (folder, space) = fullest(levels)?;
+    let (kind, amount) = match space.level {
         SpaceLevel::Ample | SpaceLevel::Short => return None,
         SpaceLevel::Low => (low, "is running out of"),
         SpaceLevel::Full => (full, "has run out of"),
@@ -150,9 +188,11 @@ mod tests {
 
     #[test]
     fn condition_names_the_fullest_disk() {
+        let at = |folder: &str, level| (folder.into(), DiskSpace { level, ..Default::default() });
         let levels = DiskLevels {
-            engine: [("/a".into(), SpaceLevel::Full), ("/b".into(), SpaceLevel::Low)].into(),
-            volumes: [("/c".into(), SpaceLevel::Short)].into(),
+            engine: [at("/a", SpaceLevel::Full), at("/b", SpaceLevel::Low)].into(),
+            volumes: [at("/c", SpaceLevel::Short)].into(),
+            ..Default::default()
         };
 
         let message = "the file system of /a has run out of space or inodes";
