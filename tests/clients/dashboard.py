@@ -120,6 +120,11 @@ def read_on_a_phone_without_scripts(browser: Browser) -> None:
         assert "planted" not in page.content(), path
         assert page.evaluate("document.documentElement.scrollWidth") <= 375, path
 
+    swarmctl("stack deploy -c - shop", STACK)
+    page.goto(f"{BASE}/stacks/shop")
+    restore = page.get_by_role("link", name="Restore").first.bounding_box()
+    assert restore and restore["x"] + restore["width"] <= 375, restore
+
 
 def lose_leader(page: Page) -> None:
     page.goto(f"{BASE}/events?search=shop_db")

@@ -2,12 +2,20 @@
 
 const RETRY_MS = 2000;
 
+// For this long after a movement of the pointer, the page stays as it is, so that a click hits what it was aimed at.
+const AIM_MS = 1000;
+// A pointer that keeps moving delays a version only for this long.
+const DELAY_MAX_MS = 5000;
+
 const pause = /** @type {HTMLElement} */ (document.getElementById("pause"));
 const banner = /** @type {HTMLElement} */ (document.getElementById("banner"));
 
 /** @type {EventSource | undefined} */
 let source;
 let isPaused = false;
+let movedAt = Number.NEGATIVE_INFINITY;
+/** @type {{ html: string, since: number } | undefined} */
+let waiting;
 
 /** @param {Node} node */
 function key(node) {
@@ -43,17 +51,32 @@ function update(node, next) {
   for (const old of rest) old.remove();
 }
 
+/** Shows the waiting version once the pointer rests. */
+function showWaiting() {
+  if (!waiting) return;
+  const delay = Math.min(movedAt + AIM_MS, waiting.since + DELAY_MAX_MS) - performance.now();
+  if (delay > 0) {
+    setTimeout(showWaiting, delay);
+    return;
+  }
+  const next = new DOMParser().parseFromString(waiting.html, "text/html");
+  waiting = undefined;
+  document.title = next.title;
+  update(document.body, next.body);
+}
+
 // A browser has only six connections to a server, so hidden pages give theirs up.
 function connect() {
   source?.close();
+  waiting = undefined;
   if (isPaused || document.hidden) return;
   source = new EventSource(location.href);
   source.onmessage = ({ data }) => {
-    const next = new DOMParser().parseFromString(data, "text/html");
-    document.title = next.title;
-    update(document.body, next.body);
+    waiting = { html: data, since: waiting?.since ?? performance.now() };
+    showWaiting();
   };
   source.onerror = () => {
+    waiting = undefined;
     banner.textContent = "This page is not live. If the dashboard has ended, run swarmctl ui and open its new address.";
     source?.close();
     setTimeout(connect, RETRY_MS);
@@ -67,5 +90,8 @@ pause.onclick = () => {
   pause.classList.toggle("primary", isPaused);
   connect();
 };
+document.addEventListener("pointermove", () => {
+  movedAt = performance.now();
+});
 document.addEventListener("visibilitychange", connect);
 connect();

@@ -16,7 +16,7 @@ use tokio::{sync::Semaphore, time::Instant};
 use tonic::Code;
 
 use crate::{
-    actions,
+    actions::{self, confirmations::Confirmations},
     feeds::{Feeds, REFRESH_INTERVAL, in_time, pause},
     guard::{self, Guard},
     layout, pages,
@@ -93,6 +93,14 @@ impl FromRequestParts<Arc<Feeds>> for Visit {
 }
 
 fn respond(visit: &Visit, content: Result<Content, Error>, is_live: bool) -> Response {
+    page(visit, content, is_live).into_response()
+}
+
+fn page(
+    visit: &Visit,
+    content: Result<Content, Error>,
+    is_live: bool,
+) -> (StatusCode, Html<String>) {
     let status = match &content {
         _ if visit.cluster.read_at.is_none() => StatusCode::SERVICE_UNAVAILABLE,
         Ok(_) => StatusCode::OK,
@@ -103,7 +111,7 @@ fn respond(visit: &Visit, content: Result<Content, Error>, is_live: bool) -> Res
         Err(Error::Connection(_)) => StatusCode::SERVICE_UNAVAILABLE,
         Err(_) => StatusCode::CONFLICT,
     };
-    (status, Html(layout::document(visit, content, is_live))).into_response()
+    (status, Html(layout::document(visit, content, is_live)))
 }
 
 fn live<F>(render: fn(Visit) -> F) -> MethodRouter<Arc<Feeds>>
@@ -148,11 +156,20 @@ where
         let request = visit.clone();
         respond(&visit, in_time(retry_on_conflict(move || plan(request.clone()))).await, false)
     };
+    let confirmations = Arc::new(Confirmations::default());
+
     get(show).post(move |visit: Visit| async move {
-        let request = visit.clone();
-        match retry_on_conflict(move || apply(request.clone())).await {
-            Ok(next) => Redirect::to(&next).into_response(),
-            Err(error) => respond(&visit, Err(error), false),
-        }
+        let number = visit.query.confirmation;
+        let action = Box::pin(async move {
+            let request = visit.clone();
+            let applied = retry_on_conflict(move || apply(request.clone())).await;
+            applied.map_err(|error| page(&visit, Err(error), false))
+        });
+
+        let outcome = match number {
+            Some(number) => confirmations.run_once(number, action).await,
+            None => action.await,
+        };
+        outcome.map(|next| Redirect::to(&next))
     })
 }

@@ -34,6 +34,8 @@ pub(crate) struct Query {
     pub(crate) replicas: Option<u64>,
     /// The version or revision that a dry run was made for.
     pub(crate) version: Option<u64>,
+    /// The random number of the dry run that a request confirms.
+    pub(crate) confirmation: Option<u64>,
     /// The codes of the harms that a dry run has shown, with commas between them.
     pub(crate) accept: Option<String>,
 }

@@ -186,9 +186,8 @@ fn earlier_versions_can_be_restored(ui: &Ui) {
     ui.await_text("/services/a_job", "team=first");
 }
 
-/// Opens the page that shows the plan of an action, and submits its form twice. The first
-/// submission succeeds and redirects (303). The second is refused (409), because the plan is then
-/// outdated.
+/// Opens the page that shows the plan of an action, and submits its form twice, as a double click does. Both submissions
+/// redirect (303). The same form from another tab is refused (409), because the plan is then outdated.
 #[track_caller]
 pub(crate) fn confirm_action(ui: &Ui, path: &str) {
     let plan = ui.await_text(path, "Confirm").replace("&amp;", "&");
@@ -196,8 +195,30 @@ pub(crate) fn confirm_action(ui: &Ui, path: &str) {
     let (target, _) = rest.split_once('"').expect("the end of the attribute");
 
     let submit = format!("POST {target}");
-    assert!(ui.request(&submit).starts_with("HTTP/1.1 303 "), "{submit}");
-    assert!(ui.request(&submit).starts_with("HTTP/1.1 409 "), "{submit}");
+    for _click in 0..2 {
+        assert!(ui.request(&submit).starts_with("HTTP/1.1 303 "), "{submit}");
+    }
+
+    let (action, _) = submit.split_once("confirmation=").expect("a number");
+    assert!(
+        ui.request(&format!("{action}confirmation=1")).starts_with("HTTP/1.1 409 "),
+        "{submit}"
+    );
+}
+
+#[test]
+fn rollback_after_a_restart_returns_to_the_version_before() {
+    let manager = Daemon::start();
+    manager.swarmctl(
+        "service create --name web --env V=good --update-monitor 1s --wait host sleep 1000",
+    );
+    manager.swarmctl("service update web --env-add V=broken --wait");
+    manager.swarmctl("service update web --force --wait");
+    let ui = Ui::start(swarmctl(&manager.socket(), &["ui"]));
+
+    confirm_action(&ui, "/services/web/rollback");
+
+    assert!(manager.swarmctl("service inspect web").contains("V=good"));
 }
 
 #[test]

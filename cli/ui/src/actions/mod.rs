@@ -1,5 +1,6 @@
 //! What the dashboard can change. `plan` shows the dry run of an action, and `apply` follows its confirmation.
 
+pub(crate) mod confirmations;
 pub(crate) mod node;
 pub(crate) mod service;
 pub(crate) mod stack;
@@ -7,7 +8,8 @@ pub(crate) mod stack;
 use std::collections::BTreeSet;
 
 use maud::{Html, html};
-use protocol::finding::Finding;
+use protocol::{finding::Finding, random::os_random};
+use rand::RngExt;
 use swarm_client::Error;
 use tonic::Status;
 
@@ -18,6 +20,9 @@ use crate::{
 
 /// The page of a dry run. `target` names the object by its ID, because a name can pass to another one.
 fn confirmation(title: String, plan: Html, target: &str, back: &str) -> Content {
+    let separator = if target.contains('?') { '&' } else { '?' };
+    let target = format!("{target}{separator}confirmation={}", os_random().random::<u64>());
+
     let body = html! {
         section.card.narrow {
             h1 { (title) "?" }

@@ -6,9 +6,13 @@ use protocol::{
     finding::Finding,
     harm,
     swarm::{
-        HistoryRequest, PauseRequest, PlanRequest, PlannedTask, ResumeRequest, planned_task::Action,
+        EarlierSpec, HistoryRequest, PauseRequest, PlanRequest, PlannedTask, ResumeRequest,
+        planned_task::Action,
     },
-    wire::{Service, ServiceSpec, UpdateServiceRequest, update_service_request::Rollback},
+    wire::{
+        Service, ServiceSpec, UpdateServiceRequest, update_service_request::Rollback,
+        update_status::UpdateState,
+    },
 };
 use swarm_client::{
     Client, Error,
@@ -58,6 +62,13 @@ async fn requested(
             let spec = earlier_spec(visit, service).await?;
             ("Restore an earlier version of", ServiceAction::Update(spec.into(), Rollback::None))
         }
+        ("rollback", _) if visit.query.to.is_some() => {
+            let mut earlier = earlier_spec(visit, service).await?;
+            // Another counter would replace the tasks even if only the number of replicas returns.
+            earlier.task.get_or_insert_default().force_update =
+                spec.task.unwrap_or_default().force_update;
+            ("Roll back", ServiceAction::Update(earlier.into(), Rollback::None))
+        }
         ("rollback", _) => {
             let previous = service
                 .previous_spec
@@ -69,10 +80,48 @@ async fn requested(
     })
 }
 
+/// Returns the version to roll back to after a restart, which has made the present version the previous one too. A restart
+/// that is still in progress is taken back itself.
+async fn version_before_restart(visit: &Visit, service: &Service) -> Result<Option<u64>, Error> {
+    let Some((present, previous)) = service.spec.as_ref().zip(service.previous_spec.as_ref())
+    else {
+        return Ok(None);
+    };
+    let state = service.update_status.as_ref().map(|status| status.state());
+    if !is_same_version(previous, present) || state == Some(UpdateState::Updating) {
+        return Ok(None);
+    }
+
+    let is_other =
+        |old: &EarlierSpec| old.spec.as_ref().is_some_and(|old| !is_same_version(old, present));
+    Ok(history(visit, service).await?.into_iter().find(is_other).map(|old| old.version))
+}
+
+/// Whether two specs differ at most by restarts.
+fn is_same_version(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let without_restarts = |spec: &ServiceSpec| {
+        let mut spec = spec.clone();
+        spec.task.get_or_insert_default().force_update = 0;
+        spec
+    };
+
+    without_restarts(one) == without_restarts(other)
+}
+
+/// Returns the earlier specs of a service, the newest first.
+async fn history(visit: &Visit, service: &Service) -> Result<Vec<EarlierSpec>, Error> {
+    let request = HistoryRequest { service_id: service.id.clone() };
+    Ok(visit.client()?.updates.history(request).await?.into_inner().specs)
+}
+
+/// Whether the action returns to an earlier version.
+fn is_return(visit: &Visit) -> bool {
+    matches!(&*visit.action, "restore" | "rollback")
+}
+
 /// Returns the spec from the history of a service whose version the URL names with `?to=`.
 async fn earlier_spec(visit: &Visit, service: &Service) -> Result<ServiceSpec, Error> {
-    let request = HistoryRequest { service_id: service.id.clone() };
-    let history = visit.client()?.updates.history(request).await?.into_inner().specs;
+    let history = history(visit, service).await?;
 
     history
         .into_iter()
@@ -82,8 +131,12 @@ async fn earlier_spec(visit: &Visit, service: &Service) -> Result<ServiceSpec, E
 }
 
 /// Shows what an action would do to a service, and asks for a confirmation.
-pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
+pub(crate) async fn plan(mut visit: Visit) -> Result<Content, Error> {
     let service = visit.client()?.service(&visit.name).await?;
+    // The confirmation then names this version, and so applies what the page shows.
+    if visit.action == "rollback" {
+        visit.query.to = version_before_restart(&visit, &service).await?;
+    }
     let (verb, action) = requested(&visit, &service).await?;
 
     let outdated = || visit.service().map(|summary| counted(summary.outdated, "task"));
@@ -112,7 +165,8 @@ pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
 /// harms among the `findings` that the page shows.
 fn confirmation_target(visit: &Visit, service: &Service, findings: &[Finding]) -> String {
     let version = Some(service.spec_version.unwrap_or_default().index);
-    let query = Query { version, accept: harm_codes(findings), ..visit.query.clone() };
+    let query =
+        Query { version, accept: harm_codes(findings), confirmation: None, ..visit.query.clone() };
     let query = serde_urlencoded::to_string(query).expect("all values are plain");
 
     format!("{}/{}?{query}", path("services", &service.id), visit.action)
@@ -127,8 +181,7 @@ async fn plan_update(
     findings: &mut Vec<Finding>,
 ) -> Result<Html, Error> {
     let before = service.spec.clone().unwrap_or_default();
-    let is_return = rollback == Rollback::Previous || visit.action == "restore";
-    let occasion = if is_return { Occasion::Rollback } else { Occasion::Deployment };
+    let occasion = if is_return(visit) { Occasion::Rollback } else { Occasion::Deployment };
     findings.extend(visit.client()?.plan_spec_change(&before, &spec, occasion).await);
 
     let changes = spec_changes(&before, &spec);
@@ -209,7 +262,7 @@ pub(crate) async fn apply(visit: Visit) -> Result<String, Error> {
             };
             let request = harm::accepting(request, &visit.query.accepted());
             let response = client.control.update_service(request).await?.into_inner();
-            if visit.action == "restore"
+            if is_return(&visit)
                 && let Some(restored) = &response.service
             {
                 skip_canaries(&mut client, restored).await?;

@@ -4,10 +4,10 @@ mod backups;
 mod problems;
 mod sites;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Html, html};
-use protocol::swarm::ServiceSummary;
+use protocol::swarm::{Problem, ProblemList, ServiceSummary, problem::Cause};
 use swarm_client::{
     Error,
     attention::{ServiceVerdicts, Verdict},
@@ -29,6 +29,7 @@ const PARTLY_DOWN: Verdict<'static> = Verdict { severity: Severity::Bad, label: 
 pub(crate) async fn render(Visit { cluster, query, feeds, .. }: Visit) -> Result<Content, Error> {
     let (known_problems, routes) = tokio::join!(feeds.problems(&cluster), feeds.routes());
     let verdicts = ServiceVerdicts::new(&known_problems.list);
+    let deployments = troubled_deployments(&known_problems.list);
 
     let all = &cluster.summary.services;
     let mut services =
@@ -47,8 +48,8 @@ pub(crate) async fn render(Visit { cluster, query, feeds, .. }: Visit) -> Result
         h1 { "Overview" }
         (problems::render(known_problems))
         (totals(&cluster, &verdicts))
-        @if let Some(http) = last_answer(&routes) { (sites::render(http)) }
-        (stacks(&services, &verdicts))
+        @if let Some(http) = last_answer(&routes) { (sites::render(http, all, &verdicts)) }
+        (stacks(all, &services, &verdicts, &deployments))
         (backups::list(&cluster.summary, &time::now()))
         (card("Services", table))
     };
@@ -96,9 +97,30 @@ fn totals(cluster: &ClusterState, verdicts: &ServiceVerdicts) -> Html {
     }
 }
 
-fn stacks(services: &[&ServiceSummary], verdicts: &ServiceVerdicts) -> Html {
+/// Returns the condition of each stack whose last deployment has failed or is stuck, by its name.
+fn troubled_deployments(list: &ProblemList) -> BTreeMap<String, String> {
+    let is_of_deployment = |problem: &&Problem| {
+        matches!(problem.cause(), Cause::FailedDeployment | Cause::StuckDeployment)
+    };
+
+    let problems = list.problems.iter().filter(is_of_deployment);
+    problems
+        .filter_map(|problem| Some((problem.subject.clone()?.name, problem.condition.clone())))
+        .collect()
+}
+
+/// Renders the stacks that have a service among the `found` ones. Their health is that of `all` their services.
+fn stacks(
+    all: &[ServiceSummary],
+    found: &[&ServiceSummary],
+    verdicts: &ServiceVerdicts,
+    deployments: &BTreeMap<String, String>,
+) -> Html {
+    let mut shown = BTreeSet::from_iter(found.iter().map(|service| service.stack.as_str()));
+    shown.remove("");
+
     let mut stacks = BTreeMap::<&str, (Verdict<'_>, u64)>::new();
-    for service in services.iter().filter(|service| !service.stack.is_empty()) {
+    for service in all.iter().filter(|service| shown.contains(service.stack.as_str())) {
         let verdict = verdicts.of(service);
         let verdict = if verdict.severity == Severity::Good { HEALTHY } else { verdict };
         let (worst, count) = stacks.entry(&service.stack).or_insert((verdict, 0));
@@ -107,6 +129,14 @@ fn stacks(services: &[&ServiceSummary], verdicts: &ServiceVerdicts) -> Html {
         *worst = if is_mixed { PARTLY_DOWN } else { verdict.min(*worst) };
         *count += 1;
     }
+    for (name, label) in deployments {
+        if let Some((worst, _)) = stacks.get_mut(name.as_str())
+            && !worst.severity.is_problem()
+        {
+            *worst = Verdict { severity: Severity::Warning, label };
+        }
+    }
+
     let mut stacks = Vec::from_iter(stacks);
     stacks.sort_by_key(|(_, (worst, _))| !worst.severity.is_problem());
     let list = html! {
@@ -122,9 +152,33 @@ fn stacks(services: &[&ServiceSummary], verdicts: &ServiceVerdicts) -> Html {
 
 #[cfg(test)]
 mod tests {
-    use protocol::swarm::{Problem, ProblemList, ProblemSubject, problem};
+    use protocol::swarm::{ProblemSubject, problem};
 
     use super::*;
+
+    fn of_shop(running: u64) -> ServiceSummary {
+        ServiceSummary { stack: "shop".into(), desired: 1, running, ..Default::default() }
+    }
+
+    #[test]
+    fn search_does_not_change_the_health_of_a_stack() {
+        let all = [of_shop(1), of_shop(0)];
+        let tiles = |found: &[&ServiceSummary]| {
+            stacks(&all, found, &ServiceVerdicts::default(), &BTreeMap::new()).into_string()
+        };
+
+        assert_eq!(tiles(&[&all[0]]), tiles(&[&all[0], &all[1]]));
+    }
+
+    #[test]
+    fn stack_that_runs_its_old_version_shows_the_failed_deployment() {
+        let all = [of_shop(1)];
+        let deployments = [("shop".to_owned(), "deployment failed".to_owned())].into();
+
+        let tiles = stacks(&all, &[&all[0]], &ServiceVerdicts::default(), &deployments);
+
+        assert!(tiles.into_string().contains("deployment failed"));
+    }
 
     #[test]
     fn service_that_is_listed_as_failing_is_not_shown_as_healthy() {
@@ -144,7 +198,9 @@ mod tests {
         let verdicts = ServiceVerdicts::new(&ProblemList { problems: vec![failing], omitted: 0 });
 
         assert!(verdicts.of(&service).severity.is_problem());
-        for part in [stacks(&[&service], &verdicts), service_table(&[&service], &verdicts)] {
+        let tiles =
+            stacks(std::slice::from_ref(&service), &[&service], &verdicts, &BTreeMap::new());
+        for part in [tiles, service_table(&[&service], &verdicts)] {
             let html = part.into_string();
             assert!(html.contains("requests fail") && !html.contains("healthy"), "{html}");
         }

@@ -26,9 +26,16 @@ pub(super) fn render(KnownProblems { list, is_confirmed }: KnownProblems) -> Htm
     }
 }
 
+/// Renders the worst problems, in the order of their objects. The severity of a crashing service keeps changing, and must
+/// not move its entry.
 fn entries(problems: &[Problem]) -> Html {
+    let mut shown = Vec::from_iter(problems.iter().take(SHOWN_MAX));
+    shown.sort_by_key(|problem| {
+        (problem.subject.as_ref().map(|subject| (subject.kind, &subject.name)), problem.cause)
+    });
+
     html! {
-        ul.problems { @for problem in problems.iter().take(SHOWN_MAX) { (entry(problem)) } }
+        ul.problems { @for problem in shown { (entry(problem)) } }
         (more(problems.len(), SHOWN_MAX))
     }
 }
@@ -62,5 +69,30 @@ fn object(subject: &ProblemSubject) -> Html {
         Kind::Project => html! { "Stack " (link("stacks", name)) },
         Kind::Network => html! { "Network " a href="/networks" { (name) } },
         Kind::Host => html! { "Host " a href="/routes" { (short(name)) } },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::swarm::problem;
+
+    use super::*;
+
+    fn problem_of(name: &str, severity: problem::Severity) -> Problem {
+        let kind = Kind::Service.into();
+        let subject = Some(ProblemSubject { kind, name: name.into(), ..Default::default() });
+        Problem { subject, severity: severity.into(), ..Default::default() }
+    }
+
+    #[test]
+    fn problem_that_gets_worse_keeps_its_place() {
+        let worst_first = [
+            problem_of("worker", problem::Severity::Bad),
+            problem_of("api", problem::Severity::Warning),
+        ];
+
+        let html = entries(&worst_first).into_string();
+
+        assert!(html.find(">api<").unwrap() < html.find(">worker<").unwrap(), "{html}");
     }
 }

@@ -1,23 +1,50 @@
 //! The addresses at which visitors reach the services.
 
-use maud::{Html, html};
-use protocol::swarm::{HttpOverview, HttpRouteStatus};
+use std::collections::BTreeMap;
 
-use crate::widgets::{card, link, more, short};
+use maud::{Html, html};
+use protocol::swarm::{HttpOverview, HttpRouteStatus, ServiceSummary};
+use swarm_client::attention::{ServiceVerdicts, Verdict};
+
+use crate::{
+    health::Severity,
+    widgets::{badge, card, link, more, short},
+};
 
 const SITES_MAX: usize = 12;
 
-/// Renders nothing without routes.
-pub(super) fn render(http: &HttpOverview) -> Html {
+const ROUTE_PROBLEM: Verdict<'static> =
+    Verdict { severity: Severity::Warning, label: "route problem" };
+
+/// Renders the routes with their states, those with a problem first. Renders nothing without routes.
+pub(super) fn render(
+    http: &HttpOverview,
+    services: &[ServiceSummary],
+    verdicts: &ServiceVerdicts,
+) -> Html {
+    let by_name = BTreeMap::from_iter(services.iter().map(|service| (&service.name, service)));
+    let verdict_of = |route: &HttpRouteStatus| {
+        let of_service = by_name.get(&route.service).map(|service| verdicts.of(service));
+        let has_ill_service = of_service.is_some_and(|verdict| verdict.severity.is_problem());
+        if has_ill_service || route.problems.is_empty() { of_service } else { Some(ROUTE_PROBLEM) }
+    };
+
+    let mut sites = Vec::from_iter(http.routes.iter().map(|route| (route, verdict_of(route))));
+    sites.sort_by_key(|(_, verdict)| !verdict.is_some_and(|verdict| verdict.severity.is_problem()));
+
     let list = html! {
         ul.sites {
-            @for route in http.routes.iter().take(SITES_MAX) {
-                li { (address(route)) span.muted { " " (link("services", &route.service)) } }
+            @for (route, verdict) in sites.iter().take(SITES_MAX) {
+                li {
+                    (address(route)) span.muted { " " (link("services", &route.service)) " " }
+                    @if let Some(verdict) = verdict { (badge(verdict.severity, verdict.label)) }
+                    @if let Some(problem) = route.problems.first() { div.muted { (short(problem)) } }
+                }
             }
         }
-        (more(http.routes.len(), SITES_MAX))
+        (more(sites.len(), SITES_MAX))
     };
-    html! { @if !http.routes.is_empty() { (card("Sites", list)) } }
+    html! { @if !sites.is_empty() { (card("Sites", list)) } }
 }
 
 /// Renders the URL of a route as a link, unless its host is a wildcard.
@@ -31,5 +58,28 @@ fn address(route: &HttpRouteStatus) -> Html {
         } @else {
             (short(url))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn site(problems: &[&str]) -> String {
+        let problems = problems.iter().map(ToString::to_string).collect();
+        let route = HttpRouteStatus { service: "web".into(), problems, ..Default::default() };
+        let http = HttpOverview { routes: vec![route], ..Default::default() };
+        let web =
+            ServiceSummary { name: "web".into(), desired: 1, running: 1, ..Default::default() };
+
+        render(&http, &[web], &ServiceVerdicts::default()).into_string()
+    }
+
+    #[test]
+    fn site_has_the_state_of_its_service_or_the_problem_of_its_route() {
+        assert!(site(&[]).contains(r#"<span class="state "#));
+
+        let html = site(&["no certificate"]);
+        assert!(html.contains("route problem") && html.contains("no certificate"), "{html}");
     }
 }
