@@ -1,14 +1,15 @@
-//! Measures `stack deploy` by the number of services. `cargo bench -p tests --bench stacks` prints
-//! the figures.
+//! Measures `stack deploy`, `restart` and `down` by the number of services. `cargo bench -p tests --bench stacks`
+//! prints the figures.
 
 #[path = "../common/mod.rs"]
 #[expect(dead_code, reason = "it needs no spec")]
 mod common;
+mod project;
 #[path = "../daemon/swarmd.rs"]
 #[expect(dead_code, reason = "it needs no client")]
 mod swarmd;
 
-use std::{fs, process::Command};
+use std::{fs, ops::RangeInclusive, process::Command};
 
 use common::{binary, now};
 use swarmd::Swarmd;
@@ -63,13 +64,16 @@ fn time_deployment(daemon: &Swarmd, file: &str) -> f64 {
     (now() - began).as_secs_f64()
 }
 
+/// Waits until the manager accepts some write, so that its start is not part of a measurement.
+fn await_leader(daemon: &Swarmd) {
+    let accepts_writes = (0..ATTEMPTS_MAX).any(|_| swarmctl(daemon, "network create --name first"));
+    assert!(accepts_writes, "the manager leads");
+}
+
 /// Creates and then updates a stack on a new manager.
 fn measure_once(services: u32) -> DeployTimes {
     let daemon = Swarmd::start();
-    // Waits until the manager accepts some write, so that its start is not part of the measurement.
-    let accepts_writes =
-        (0..ATTEMPTS_MAX).any(|_| swarmctl(&daemon, "network create --name first"));
-    assert!(accepts_writes, "the manager leads");
+    await_leader(&daemon);
 
     let create = time_deployment(&daemon, &compose_file(services, 1));
     let update = time_deployment(&daemon, &compose_file(services, 2));
@@ -92,11 +96,12 @@ fn median(mut values: Vec<f64>) -> f64 {
 
 /// Prints the seconds for the small and the large stack. The ratio of the two times shows whether
 /// the time grows faster than the number of services.
-fn print_comparison(what: &str, small: f64, large: f64) {
+fn print_comparison(what: &str, sizes: &RangeInclusive<u32>, small: f64, large: f64) {
     let ratio = large / small;
     println!(
-        "{what}: {SMALL_STACK} services {small:.3} s, {LARGE_STACK} services {large:.3} s, \
-         ratio {ratio:.1}"
+        "{what}: {} services {small:.3} s, {} services {large:.3} s, ratio {ratio:.1}",
+        sizes.start(),
+        sizes.end()
     );
 }
 
@@ -104,6 +109,9 @@ fn main() {
     let small = measure(SMALL_STACK);
     let large = measure(LARGE_STACK);
 
-    print_comparison("create", small.create, large.create);
-    print_comparison("update", small.update, large.update);
+    let sizes = SMALL_STACK..=LARGE_STACK;
+    print_comparison("create", &sizes, small.create, large.create);
+    print_comparison("update", &sizes, small.update, large.update);
+
+    project::compare_sizes();
 }

@@ -72,7 +72,7 @@ pub(crate) fn compare_steps(overrides: &str) {
     let mut rounds = STEPS.map(|_| Vec::new());
     for _ in 0..ROUNDS {
         for ((_, step), of_step) in STEPS.iter().zip(&mut rounds) {
-            of_step.push(Round { ours: ours.take(*step), compose: compose.take(*step) });
+            of_step.push(Round { ours: ours.take(*step), peer: compose.take(*step) });
         }
 
         ours.time("down --volumes --yes");
@@ -80,7 +80,7 @@ pub(crate) fn compare_steps(overrides: &str) {
     }
 
     for ((name, _), of_step) in STEPS.iter().zip(rounds) {
-        print_median(name, of_step);
+        print_median(name, "Compose", of_step);
     }
 }
 

@@ -1,7 +1,9 @@
 //! Compares `swarmctl up` on three hosts with `docker-compose up` on one, and pushes a large image.
 //! `cargo bench -p tests --bench up` prints the figures, or those of the parts that its arguments
-//! name: `daily`, `daily-checked`, `edit`, `unchanged` and `large`. It needs root, Docker Engine and `docker-compose`.
+//! name: `daily`, `daily-checked`, `bulk`, `edit`, `unchanged` and `large`. It needs root, Docker Engine, `docker-compose`
+//! and `rsync`.
 
+mod bulk;
 #[path = "../common/mod.rs"]
 #[expect(dead_code, reason = "it needs no spec")]
 mod common;
@@ -24,7 +26,7 @@ use std::{
 use common::binary;
 use hosts::{Hosts, IMAGE};
 
-const PARTS: [&str; 5] = ["daily", "daily-checked", "edit", "unchanged", "large"];
+const PARTS: [&str; 6] = ["daily", "daily-checked", "bulk", "edit", "unchanged", "large"];
 
 const NODES: usize = 3;
 const ROUNDS: usize = 5;
@@ -51,12 +53,12 @@ const COMPOSE: Tool = Tool { command: "docker-compose up -d --build", builder: N
 /// The seconds that both tools need for the same job.
 struct Round {
     ours: f64,
-    compose: f64,
+    peer: f64,
 }
 
 impl Round {
     fn ratio(&self) -> f64 {
-        self.ours / self.compose
+        self.ours / self.peer
     }
 }
 
@@ -117,20 +119,20 @@ fn time_edit(hosts: &Hosts, folder: &Path, tool: &Tool) -> f64 {
 
 /// Times a job with both tools in turn, and prints the round with the median ratio.
 fn compare(what: &str, time: impl Fn(&Tool) -> f64) {
-    let measure_round = || Round { ours: time(&SWARMCTL), compose: time(&COMPOSE) };
+    let measure_round = || Round { ours: time(&SWARMCTL), peer: time(&COMPOSE) };
     // The first round does not count, because it also builds and distributes the large layer.
     measure_round();
 
-    print_median(what, (0..ROUNDS).map(|_| measure_round()).collect());
+    print_median(what, "Compose", (0..ROUNDS).map(|_| measure_round()).collect());
 }
 
-fn print_median(what: &str, mut rounds: Vec<Round>) {
+fn print_median(what: &str, peer_name: &str, mut rounds: Vec<Round>) {
     rounds.sort_by(|one, other| one.ratio().total_cmp(&other.ratio()));
     let median = &rounds[ROUNDS / 2];
     println!(
-        "{what}: {:.2} s, Compose {:.2} s, ratio {:.2}",
+        "{what}: {:.2} s, {peer_name} {:.2} s, ratio {:.2}",
         median.ours,
-        median.compose,
+        median.peer,
         median.ratio()
     );
 }
@@ -201,6 +203,9 @@ fn main() {
     if is_wanted("daily-checked") {
         println!("With a health check of the site:");
         daily::compare_steps(daily::CHECKED_SITE);
+    }
+    if is_wanted("bulk") {
+        bulk::compare_jobs();
     }
     if !["edit", "unchanged", "large"].into_iter().any(is_wanted) {
         return;

@@ -1,0 +1,139 @@
+//! The commands that move much data, each beside the plain tool for that job, on one server.
+
+use std::{fs, path::Path, time::Duration};
+
+use crate::{MANAGER, ROUNDS, Round, common::now, hosts::Hosts, print_median, run, unix_time};
+
+/// The site mounts a folder of the project, and the printer has a volume with a file of 400 MB.
+const FILE: &str = "\
+name: bulk
+services:
+  site: {image: 'swarm-bench:1', stop_signal: SIGKILL, volumes: ['./site:/site']}
+  printer:
+    image: swarm-bench:1
+    stop_signal: SIGKILL
+    command: sh -c 'busybox seq -f \"line %g of the log\" 200000; exec busybox sleep 1d'
+    volumes: ['data:/data']
+volumes: {data: }
+";
+
+const SENT_FOLDERS: u32 = 200;
+const FILES_PER_FOLDER: u32 = 100;
+
+/// A command of `swarmctl`, and the command of another tool that does the same.
+struct Job {
+    what: &'static str,
+    ours: &'static str,
+    peer_name: &'static str,
+    peer: &'static str,
+}
+
+const JOBS: [Job; 4] = [
+    Job {
+        what: "cp of 400 MB into a container",
+        ours: "swarmctl cp large printer:/data/",
+        peer_name: "docker cp",
+        peer: "docker cp large bulk-printer-1:/data/",
+    },
+    Job {
+        what: "cp of 400 MB out of a container",
+        ours: "swarmctl cp printer:/data/large copy",
+        peer_name: "docker cp",
+        peer: "docker cp bulk-printer-1:/data/large copy",
+    },
+    Job {
+        what: "volume export of 400 MB",
+        ours: "swarmctl volume export bulk_data --output copy",
+        peer_name: "tar",
+        peer: "tar -cf copy -C $(docker volume inspect -f '{{.Mountpoint}}' bulk_data) .",
+    },
+    Job {
+        what: "logs of 200,000 lines",
+        ours: "swarmctl logs printer >copy",
+        peer_name: "docker logs",
+        peer: "docker logs bulk-printer-1 >copy",
+    },
+];
+
+/// The project on its server.
+struct Project<'a> {
+    hosts: &'a Hosts,
+    folder: &'a Path,
+}
+
+pub(crate) fn compare_jobs() {
+    let hosts = Hosts::start(1);
+    let folder = tempfile::tempdir().expect("a folder");
+    let project = Project { hosts: &hosts, folder: folder.path() };
+    fs::write(folder.path().join("compose.yml"), FILE).expect("a file");
+    project.write_site(0);
+    project.time("head -c 400000000 /dev/urandom >large; rsync -a site/ mirror");
+    project.time("swarmctl up --wait --send-files");
+
+    for job in JOBS {
+        let measure_round =
+            |_| Round { ours: project.copy(job.ours), peer: project.copy(job.peer) };
+        print_median(job.what, job.peer_name, (0..ROUNDS).map(measure_round).collect());
+    }
+    project.compare_sent_folder();
+}
+
+impl Project<'_> {
+    /// Returns the seconds that a script takes in the project's folder.
+    fn time(&self, script: &str) -> f64 {
+        let began = now();
+        run(self.hosts, MANAGER, self.folder, script);
+        began.elapsed().as_secs_f64()
+    }
+
+    /// Times a command that may write the file `copy`. It does not pay for the writes of the command before it.
+    fn copy(&self, command: &str) -> f64 {
+        self.time("rm -f copy; sync");
+        self.time(command)
+    }
+
+    /// Gives each file of the sent folder a new content of about 2 kB.
+    fn write_site(&self, version: usize) {
+        for folder_number in 0..SENT_FOLDERS {
+            let folder = self.folder.join(format!("site/{folder_number}"));
+            fs::create_dir_all(&folder).expect("a folder");
+            for number in 0..FILES_PER_FOLDER {
+                let text =
+                    format!("file {folder_number}/{number} of version {version}\n").repeat(80);
+                fs::write(folder.join(number.to_string()), text).expect("a file");
+            }
+        }
+    }
+
+    /// Changes all files of the sent folder, and compares `up` with `rsync`. Both flush the files to the disk.
+    fn compare_sent_folder(&self) {
+        let mut rounds = Vec::new();
+        let mut longest_outage = Duration::ZERO;
+        for version in 1..=ROUNDS {
+            self.write_site(version);
+
+            let began = unix_time();
+            let ours = self.copy("swarmctl up --wait --send-files");
+            longest_outage = longest_outage.max(self.outage_since(began));
+            rounds.push(Round { ours, peer: self.copy("rsync -a site/ mirror; sync -f mirror") });
+        }
+
+        print_median("up with 20,000 changed files in a sent folder", "rsync", rounds);
+        println!("its longest outage: {:.2} s", longest_outage.as_secs_f64());
+    }
+
+    /// Returns the time from the end of the site's old container to the start of its new one, by the engine's events.
+    fn outage_since(&self, began: f64) -> Duration {
+        let time_of = |event: &str| {
+            let period = format!("--since {began} --until {}", unix_time());
+            let filters =
+                format!("--filter event={event} --filter label=com.docker.compose.service=site");
+            let list = format!("events {period} {filters} --format {{{{.TimeNano}}}}");
+            let times = self.hosts.docker(MANAGER, &list);
+            let last = times.lines().last().expect("the container was replaced");
+            Duration::from_nanos(last.parse().expect("a number"))
+        };
+
+        time_of("start").saturating_sub(time_of("die"))
+    }
+}
