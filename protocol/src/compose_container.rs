@@ -50,15 +50,22 @@ impl ContainerSpec {
         self.labels.get(SERVICE_KEY_LABEL).map(String::as_str)
     }
 
-    /// Returns how the names of a service's containers begin under Compose, such as `shop-web`. A run has no such name.
-    pub fn compose_name_prefix(&self) -> Option<String> {
-        if self.labels.get(ONE_OFF_LABEL)? != "False" {
-            return None;
-        }
+    /// Whether Compose gives a name such as `shop-web-2` to a replica with these labels.
+    pub fn is_replica_name(&self, name: &str) -> bool {
+        let Some((prefix, number)) = name.rsplit_once('-') else { return false };
 
-        let project = self.labels.get(PROJECT_LABEL)?;
-        let service = self.labels.get(SERVICE_KEY_LABEL)?;
-        Some(format!("{project}-{service}"))
+        number.bytes().all(|digit| digit.is_ascii_digit())
+            && self.replica_name_prefix().as_deref() == Some(prefix)
+    }
+
+    /// Returns `None` for a run.
+    fn replica_name_prefix(&self) -> Option<String> {
+        if self.labels.get(ONE_OFF_LABEL)? == "False" { self.name_prefix() } else { None }
+    }
+
+    /// Returns how the names of a service's containers begin under Compose, such as `shop-web`.
+    fn name_prefix(&self) -> Option<String> {
+        Some(format!("{}-{}", self.labels.get(PROJECT_LABEL)?, self.compose_service_key()?))
     }
 
     /// Whether the container has a name, exposed ports or options of mounts in its labels.
@@ -175,5 +182,32 @@ impl Task {
     pub fn container_name(&self) -> Option<&str> {
         let name = self.container()?.labels.get(CONTAINER_NAME_LABEL)?;
         (self.slot <= 1 && is_container_name(name)).then_some(name)
+    }
+
+    /// Returns the number of the task's container among its replicas. The slots of jobs begin at 0, and the tasks of
+    /// global services have none.
+    pub fn container_number(&self) -> u64 {
+        if self.job_iteration.is_some() { self.slot + 1 } else { self.slot.max(1) }
+    }
+
+    /// Returns the name that Compose gives the container of a replica without a `container_name`, such as `shop-web-1`.
+    pub fn replica_name(&self) -> Option<String> {
+        let prefix = self.container()?.replica_name_prefix()?;
+
+        Some(format!("{prefix}-{}", self.container_number()))
+    }
+
+    /// Returns the name that Compose would give the task's container; `None` outside a project.
+    pub fn compose_name(&self) -> Option<String> {
+        if let Some(name) = self.container_name() {
+            return Some(name.to_owned());
+        }
+
+        let of_run = || {
+            let container =
+                self.container().filter(|container| container.is_labelled_as_compose())?;
+            Some(format!("{}-run-{:.12}", container.name_prefix()?, self.id))
+        };
+        self.replica_name().or_else(of_run).filter(|name| is_container_name(name))
     }
 }

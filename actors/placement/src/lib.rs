@@ -9,7 +9,7 @@ pub mod bindings;
 pub mod canary;
 pub mod docker;
 pub mod former_addresses;
-mod group;
+pub mod group;
 pub mod group_outage;
 pub mod kept_container;
 pub mod lasting;

@@ -1,6 +1,9 @@
-//! Finds tasks by the names that lists and logs show: `web.1`, `agent.NODE` and `web.1.TASK_ID`.
+//! Finds tasks by the names that lists and logs show: `web.1`, `agent.NODE` and `web.1.TASK_ID`. The ID or the name
+//! of a container stands for its task.
 
-use protocol::wire::{Task, list_tasks_request::Filters};
+use std::ops::RangeInclusive;
+
+use protocol::wire::{ContainerStatus, Task, TaskStatus, list_tasks_request::Filters};
 
 use crate::{
     connect::Client,
@@ -13,14 +16,49 @@ use crate::{
     resolve::only,
 };
 
-/// Returns the ID of the task with a name. A text without a dot is an ID already.
-pub async fn resolve(client: &mut Client, name: &str) -> Result<String, Error> {
-    let Some((service, rest)) = name.split_once('.') else { return Ok(name.to_owned()) };
-    let not_found = |error| match error {
-        Error::Usage(cause) => Error::usage(format!("task {name} not found: {cause}")),
-        Error::Status(_) | Error::Connection(_) | Error::Failed(_) | Error::Output(_) => error,
+/// The lengths of a container's ID, from the short form that Docker prints to the whole one.
+const CONTAINER_ID_LENGTHS: RangeInclusive<usize> = 12..=64;
+
+/// The length of a task's ID, which can consist of hexadecimal digits too.
+const TASK_ID_LENGTH: usize = 25;
+
+/// Whether a text has the form of a container's ID.
+pub fn is_container_id(text: &str) -> bool {
+    CONTAINER_ID_LENGTHS.contains(&text.len())
+        && text.len() != TASK_ID_LENGTH
+        && text.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
+/// Returns the tasks that have had the container with an ID or a name. The current one comes first.
+pub async fn tasks_of_container(client: &mut Client, text: &str) -> Result<Vec<Task>, Error> {
+    let is_meant = |container: &ContainerStatus| {
+        let has_name = !text.is_empty() && container.name == text;
+        let has_id = is_container_id(text) && container.container_id.starts_with(text);
+        has_name || has_id
     };
-    let service = client.service(service).await.map_err(not_found)?;
+
+    let mut tasks = client.tasks(Filters::default()).await?;
+    tasks.retain(|task| task.status.as_ref().and_then(TaskStatus::container).is_some_and(is_meant));
+    tasks.sort_by_key(|task| (TaskCondition::of(task).has_ended(), created(task)));
+    Ok(tasks)
+}
+
+/// Returns the ID of the task that a text names.
+pub async fn resolve(client: &mut Client, name: &str) -> Result<String, Error> {
+    let is_task_id =
+        name.len() == TASK_ID_LENGTH && name.bytes().all(|digit| digit.is_ascii_alphanumeric());
+    let Some((service, rest)) = name.split_once('.') else {
+        return if is_task_id { Ok(name.to_owned()) } else { of_container(client, name).await };
+    };
+
+    let service = match client.service(service).await {
+        // The name of a container can have a dot too.
+        Err(Error::Usage(cause)) => {
+            let not_found = |_| Error::usage(format!("task {name} not found: {cause}"));
+            return of_container(client, name).await.map_err(not_found);
+        }
+        found => found?,
+    };
     let mut filters = Filters { service_ids: vec![service.id.clone()], ..Filters::default() };
     let is_global = mode::is_global(&service);
     let mut rest = rest.to_owned();
@@ -32,6 +70,14 @@ pub async fn resolve(client: &mut Client, name: &str) -> Result<String, Error> {
         filters.name_prefixes = vec![format!("{}.{rest}.", object::service::name(&service))];
     }
     only("task", name, select(client.tasks(filters).await?, &rest, is_global))
+}
+
+/// Returns the ID of the current task of a container. Containers on several nodes can have the same name.
+async fn of_container(client: &mut Client, text: &str) -> Result<String, Error> {
+    let tasks = tasks_of_container(client, text).await?;
+    let running = tasks.iter().filter(|task| !TaskCondition::of(task).has_ended()).count();
+
+    only("task", text, tasks.into_iter().take(running.max(1)).map(|task| task.id).collect())
 }
 
 /// Returns one task ID for each instance that matches `SLOT` or `NODE_ID`, with an optional `.TASK_ID`:

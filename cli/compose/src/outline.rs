@@ -40,9 +40,12 @@ impl Project<'_> {
         keys
     }
 
-    /// Writes out the default network, and the names that networks and volumes get.
+    /// Writes out the default network, the default mode of ports, and the names that networks and volumes get.
     pub fn normalize(&mut self) {
         let project = self.name().unwrap_or_default().to_owned();
+
+        let services = self.root.get_mut("services").and_then(Node::as_map_mut);
+        services.into_iter().flatten().for_each(|(_, service)| normalize_service(service));
 
         for (section, keys) in
             [("networks", self.network_keys()), ("volumes", self.keys("volumes"))]
@@ -92,19 +95,7 @@ impl Project<'_> {
 
     /// Returns the same as `to_yaml`, as JSON.
     pub fn to_json(&self) -> Json {
-        let mut json = self.json_of(&self.root);
-
-        // Compose has a string there, because it can be a range.
-        let services = json.get_mut("services").and_then(Json::as_object_mut).into_iter().flatten();
-        let ports =
-            services.filter_map(|(_, service)| service.get_mut("ports")?.as_array_mut()).flatten();
-        for published in ports
-            .filter_map(|port| port.get_mut("published"))
-            .filter(|published| published.is_number())
-        {
-            *published = published.to_string().into();
-        }
-        json
+        self.json_of(&self.root)
     }
 
     fn json_of(&self, node: &Node) -> Json {
@@ -120,6 +111,28 @@ impl Project<'_> {
                 entries.iter().map(|(key, value)| (key, self.json_of(value))).collect()
             }
             Value::Null | Value::Fault(_) => Json::Null,
+        }
+    }
+}
+
+fn normalize_service(service: &mut Node) {
+    if service.get("networks").is_none() && service.get("network_mode").is_none() {
+        let without_options = service.with(Value::Null);
+        section_mut(service, "networks").insert("default", without_options);
+    }
+
+    let Some(Value::List(ports)) = service.get_mut("ports").map(|ports| &mut ports.value) else {
+        return;
+    };
+    for port in ports.iter_mut().filter(|port| port.as_map().is_some()) {
+        if port.get("mode").is_none() {
+            port.insert("mode", port.with_text("ingress"));
+        }
+        // Compose has a string there, because it can be a range.
+        if let Some(published) = port.get_mut("published")
+            && let Some(number) = published.canonical_text()
+        {
+            *published = published.with_text(number);
         }
     }
 }

@@ -207,6 +207,7 @@ async fn update(client: &mut Client, changes: &UpdateCluster) -> Result<(), Erro
         ended.map_err(|status| Error::of_call("suspected partitions", status))?;
     }
     text::print_line(id)?;
+    text::report_line("The cluster has the new settings.");
 
     let rotates_key = changes.rotate_unlock_key;
     if rotates_key || changes.autolock.is_some() {

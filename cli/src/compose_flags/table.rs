@@ -48,7 +48,6 @@ pub(super) const FLAGS: &[ComposeFlag] = &[
     // These change only how Compose shows its progress and its attached logs.
     accepted("ansi", &[TOP_LEVEL]).with_value(),
     accepted("menu", &["up"]),
-    accepted("no-attach", &["up"]).with_value(),
     accepted("no-color", &["logs", "up"]),
     accepted("no-log-prefix", &["up"]),
     accepted("progress", &[TOP_LEVEL, "build"]).with_value(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::wire::{GetTaskRequest, LogMessage};
+use protocol::wire::{GetTaskRequest, LogContext, LogMessage};
 use swarm_client::{Client, object::task::service_name, resolve::NodeNames};
 
 /// The maximum number of tasks whose names are remembered. Following a service may never end.
@@ -24,7 +24,8 @@ impl OriginNames {
 
     /// Returns the text before a line: `web.2@node-1❯ `. Unknown names are replaced by IDs.
     pub(super) async fn origin(&mut self, client: &mut Client, line: &LogMessage) -> String {
-        let context = line.context.clone().unwrap_or_default();
+        let absent = LogContext::default();
+        let context = line.context.as_ref().unwrap_or(&absent);
         let id = &context.task_id;
         let (nodes, has_task_ids) = (&mut self.nodes, self.has_task_ids);
         let request = async {

@@ -7,7 +7,7 @@ use protocol::wire::{
     NodeRole, TaskState, list_nodes_request, list_resources_request, list_services_request,
     list_tasks_request, node_spec::Membership,
 };
-use swarm_client::{Client, Error, object::mode};
+use swarm_client::{Client, Error, object::mode, task_name};
 
 use crate::value::Invalid;
 
@@ -186,7 +186,13 @@ pub(crate) async fn tasks(
                 let known = || filter.wrong("a state of tasks, such as running or shutdown");
                 wanted.desired_states.push(state.ok_or_else(known)?.into());
             }
-            "id" => wanted.id_prefixes.push(filter.text()),
+            "id" => {
+                wanted.id_prefixes.push(filter.text());
+                if task_name::is_container_id(&filter.value) {
+                    let tasks = task_name::tasks_of_container(client, &filter.value).await?;
+                    wanted.id_prefixes.extend(tasks.into_iter().map(|task| task.id));
+                }
+            }
             "label" => wanted.labels.extend([filter.label()]),
             // As in Docker, `web.1` is the name of all tasks in this slot: an ID completes it.
             "name" => wanted.name_prefixes.push(filter.text()),

@@ -46,7 +46,7 @@ const OUTLOOK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl ApplyOptions {
     /// Whether to wait, if a flag says so.
-    fn wants_wait(self) -> Option<bool> {
+    pub(crate) fn wants_wait(self) -> Option<bool> {
         self.wait.or(self.detach.map(|detach| !detach))
     }
 

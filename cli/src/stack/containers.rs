@@ -113,7 +113,7 @@ async fn send_parts(
     sender: &mpsc::Sender<ExecInput>,
 ) -> io::Result<bool> {
     for _ in 0..count {
-        let mut part = Vec::new();
+        let mut part = Vec::with_capacity(DATA_BYTES_MAX);
         let bytes = input.take(DATA_BYTES_MAX as u64).read_to_end(&mut part)?;
 
         // If the call has ended, its answers say why.

@@ -79,6 +79,9 @@ pub(super) struct DeployOptions {
     /// Whether `up` builds without `--build`, which Compose does not do for an image that exists.
     #[arg(skip)]
     pub(super) is_build_implied: bool,
+    /// Whether the command has `--build`, and so does not use the arguments of an earlier `build`.
+    #[arg(skip)]
+    pub(super) is_build_requested: bool,
     /// Whether `up` stays attached to the containers, and so judges their exits itself.
     #[arg(skip)]
     pub(super) is_attached: bool,

@@ -58,7 +58,7 @@ pub(crate) enum Command {
     Exec(exec::ExecArguments),
     /// Explain why a task is not running
     Explain {
-        /// Task ID or name (web.1)
+        /// ID or name of a task (web.1) or of its container
         task: String,
         /// Output format
         #[arg(long, value_enum, default_value = "table")]
@@ -66,7 +66,7 @@ pub(crate) enum Command {
     },
     /// Inspect tasks
     Inspect {
-        /// Task IDs or names (web.1)
+        /// IDs or names of tasks (web.1) or of their containers
         #[arg(required = true)]
         tasks: Vec<String>,
         #[command(flatten)]
@@ -74,7 +74,7 @@ pub(crate) enum Command {
     },
     /// Show the logs of tasks
     Logs {
-        /// Task IDs or names (web.1)
+        /// IDs or names of tasks (web.1) or of their containers
         #[arg(required = true)]
         tasks: Vec<String>,
         #[command(flatten)]
@@ -83,7 +83,7 @@ pub(crate) enum Command {
     /// Remove tasks
     #[command(visible_alias = "rm")]
     Remove {
-        /// Task IDs or names (web.1)
+        /// IDs or names of tasks (web.1) or of their containers
         #[arg(required = true)]
         tasks: Vec<String>,
     },

@@ -8,7 +8,7 @@ use protocol::{
     image::ImageReference,
     wire::{Task, TaskState, TaskStatus, list_tasks_request},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use swarm_client::{
     Client, Error,
     object::task::{Instance, created, failure, image, service_name},
@@ -74,6 +74,14 @@ impl PsOptions {
             .extract_if(.., |filter| filter.key == key)
             .map(|filter| filter.value)
             .collect()
+    }
+
+    pub(crate) fn listing(&self) -> &Listing {
+        &self.listing
+    }
+
+    pub(crate) fn is_whole(&self) -> bool {
+        self.no_trunc
     }
 
     /// Whether a person reads the listing, and has not selected its tasks by filters.
@@ -189,14 +197,29 @@ fn error_text(task: &Task, nodes: &NodeNames) -> String {
 /// Prints tasks with a template, by instance and the newest first.
 pub(super) async fn print_template(
     client: &mut Client,
-    mut tasks: Vec<Task>,
+    tasks: Vec<Task>,
     template: Template,
 ) -> Result<(), Error> {
+    template.print(template_rows(client, tasks).await?.into_iter().map(|row| row.fields))
+}
+
+/// A task, and what a template can print of it.
+pub(crate) struct TemplateRow {
+    pub(crate) task: Task,
+    pub(crate) fields: Value,
+}
+
+/// Returns a row for each task, by instance and the newest first.
+pub(crate) async fn template_rows(
+    client: &mut Client,
+    mut tasks: Vec<Task>,
+) -> Result<Vec<TemplateRow>, Error> {
     let global = client.global_services(&tasks).await?;
     tasks.sort_by_cached_key(|task| (place(task, &global), created(task)));
     let mut nodes = NodeNames::default();
     nodes.request(client, tasks.iter().map(|task| &*task.node_id)).await;
-    template.print(tasks.iter().map(|task| {
+
+    let fields_of = |task: &Task| {
         let service = client.name_or_id(service_name(task), &task.service_id);
         let container = task.status.as_ref().and_then(TaskStatus::container);
         let fields = if is_lost(task, &nodes) {
@@ -221,7 +244,8 @@ pub(super) async fn print_template(
             "Status": fields.status,
             "ExitCode": fields.exit_code,
         })
-    }))
+    };
+    Ok(tasks.into_iter().map(|task| TemplateRow { fields: fields_of(&task), task }).collect())
 }
 
 /// The name of the tasks of an instance: `web.1`.

@@ -77,8 +77,8 @@ pub use self::{
     kind::{ENGINE, ExecutorKind},
     mounts::api_socket::{SocketMount, TaskSocket},
     plan::{
-        GATEWAY_PRIORITY, NAME_LABEL, NETWORK_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL, TASK_LABEL,
-        is_gateway, tmpfs_flags,
+        GATEWAY_PRIORITY, NETWORK_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL, TASK_LABEL, is_gateway,
+        tmpfs_flags,
     },
 };
 pub use container::create_folder;
@@ -133,11 +133,31 @@ pub struct ApiChannels {
     pub attachments: watch::Sender<BTreeMap<String, AttachmentState>>,
     /// The networks of each task of this node, by task ID. A worker knows no other networks of the cluster.
     pub networks: watch::Sender<BTreeMap<String, Vec<wire::Network>>>,
+    /// The ID of the container of each task that has not ended, by task ID.
+    pub containers: watch::Sender<BTreeMap<String, String>>,
     /// The container network of the node, from which the Docker API learns the settings of the cluster.
     pub node_network: watch::Sender<Option<NodeNetwork>>,
 }
 
 impl ApiChannels {
+    /// Returns the ID of the task that has a container. Labels cannot tell that: any container can have a copy of them,
+    /// and they outlast a takeover.
+    pub fn task_of_container(&self, container_id: &str) -> Option<String> {
+        let containers = self.containers.borrow();
+        let (task_id, _) = containers.iter().find(|(_, id)| *id == container_id)?;
+        Some(task_id.clone())
+    }
+
+    /// Records which container a task has, or that it has none any more.
+    fn set_container(&self, task_id: &str, container_id: Option<&str>) {
+        self.containers.send_modify(|containers| {
+            match container_id {
+                Some(id) => containers.insert(task_id.to_owned(), id.to_owned()),
+                None => containers.remove(task_id),
+            };
+        });
+    }
+
     /// Returns the first network, among those of the tasks of this node, that `is_wanted` accepts.
     pub fn find_network(
         &self,

@@ -7,7 +7,7 @@ use protocol::{
     image::ImageReference,
     release::ClientProgram,
     settings,
-    wire::{ContainerSpec, ServiceSpec, TaskSpec},
+    wire::{ContainerSpec, Mount, ServiceSpec, TaskSpec},
 };
 
 /// The label with the image of a service as the file names it.
@@ -22,6 +22,7 @@ pub fn named_image(spec: &ServiceSpec) -> Option<&String> {
 /// endpoint or a task spec that differs only in form is kept as it runs, so that no task is replaced needlessly.
 pub fn updated(running: &ServiceSpec, mut wanted: ServiceSpec) -> Option<ServiceSpec> {
     inherit(running, &mut wanted);
+    postpone_new_folders(running, &mut wanted);
     postpone_compose_labels(running, &mut wanted);
     postpone_hook_settings(running, &mut wanted);
     postpone_default_restart(running, &mut wanted);
@@ -89,6 +90,36 @@ fn postpone_compose_labels(running: &ServiceSpec, wanted: &mut ServiceSpec) {
     }
     if has_same_tasks(running, &unlabelled) {
         *wanted = unlabelled;
+    }
+}
+
+/// Leaves out the permission to create the sources of a project's bind mounts if it is the only change of the tasks. Those of
+/// release 0.6 lack it for mounts in the long form. It arrives with the next change.
+fn postpone_new_folders(running: &ServiceSpec, wanted: &mut ServiceSpec) {
+    let Some(old) = running.container().filter(|_| wanted.is_of_project()) else { return };
+    let may_create =
+        |mount: &Mount| mount.bind_options.is_some_and(|options| options.createmountpoint);
+    // Options without any setting come from `create_host_path: false`, whose removal is a change.
+    let was_silent = |old: &Mount| !may_create(old) && old.bind_options != Some(Default::default());
+    let lacked_permission =
+        |mount: &Mount| old.mounts.iter().any(|old| old.target == mount.target && was_silent(old));
+
+    let mut mounts = wanted.container().into_iter().flat_map(|container| &container.mounts);
+    if !mounts.any(|mount| may_create(mount) && lacked_permission(mount)) {
+        return;
+    }
+
+    let mut without_permission = wanted.clone();
+    for mount in without_permission.container_mut().into_iter().flat_map(|new| &mut new.mounts) {
+        if lacked_permission(mount)
+            && let Some(options) = &mut mount.bind_options
+        {
+            options.createmountpoint = false;
+        }
+    }
+    postpone_compose_labels(running, &mut without_permission);
+    if has_same_tasks(running, &without_permission) {
+        *wanted = without_permission;
     }
 }
 
@@ -207,7 +238,10 @@ fn canonicalize_container(container: &mut ContainerSpec) {
 
 #[cfg(test)]
 mod tests {
-    use protocol::swarm::{HookVolumes, ServicePlaces};
+    use protocol::{
+        swarm::{HookVolumes, ServicePlaces},
+        wire::{mount::BindOptions, task_spec::Runtime},
+    };
 
     use super::*;
 
@@ -220,6 +254,28 @@ mod tests {
 
         wanted.task.get_or_insert_default().log_driver = Some(Default::default());
         assert_eq!(updated(&stored, wanted.clone()).unwrap().compose, wanted.compose);
+    }
+
+    #[test]
+    fn permission_to_create_a_folder_alone_replaces_no_task() {
+        let spec = |may_create: Option<bool>, image: &str| {
+            let bind_options = may_create
+                .map(|createmountpoint| BindOptions { createmountpoint, ..Default::default() });
+            let mounts = vec![Mount { bind_options, ..Default::default() }];
+            let container = ContainerSpec { image: image.into(), mounts, ..Default::default() };
+            let task =
+                TaskSpec { runtime: Some(Runtime::Container(container)), ..Default::default() };
+
+            let mut spec = ServiceSpec { task: Some(task), ..Default::default() };
+            spec.edit_facts(|facts| facts.project = "shop".into());
+            spec
+        };
+
+        let same_image = spec(Some(true), "app:1");
+        let new_image = spec(Some(true), "app:2");
+        assert_eq!(updated(&spec(None, "app:1"), same_image.clone()), None);
+        assert_eq!(updated(&spec(None, "app:1"), new_image.clone()), Some(new_image));
+        assert_eq!(updated(&spec(Some(false), "app:1"), same_image.clone()), Some(same_image));
     }
 
     #[test]

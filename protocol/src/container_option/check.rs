@@ -7,6 +7,7 @@ use super::table::{
 };
 use crate::{
     cluster_image,
+    compose_container::is_container_name,
     device::{self, DeviceMapping},
     local_volume,
 };
@@ -39,8 +40,9 @@ pub fn number(value: &str) -> Option<i64> {
 fn check_value(option: &ContainerOption, value: &str) -> Result<(), String> {
     require(!value.is_empty() && !value.contains(SEPARATOR), "a value without a semicolon")?;
 
-    // Three options are stricter than their kind.
+    // Some options have other values than their kind.
     match option.name {
+        "ipc" | "pid" if value.strip_prefix("container:").is_some_and(is_container_name) => Ok(()),
         GPUS => require(is_gpu_request(value), "a number or all"),
         PORT_ADDRESS => require(is_port_address(value), "an IP address"),
         FILL_VOLUME => require(is_volume_fill(value), "VOLUME=IMAGE, with an image of the cluster"),

@@ -5,8 +5,8 @@
 use super::{
     encoding::EncodedOptions,
     table::{
-        FILL_VOLUME, KEEP_IMAGE_VOLUMES, NETWORK_OF, ON, OWN_NAMES, PORT_ADDRESS, SHARE_VOLUMES,
-        UNPACK,
+        FILL_VOLUME, IPC_OF, KEEP_IMAGE_VOLUMES, NETWORK_OF, ON, OWN_NAMES, PID_OF, PORT_ADDRESS,
+        SHARE_VOLUMES, UNPACK,
     },
 };
 use crate::{
@@ -23,6 +23,44 @@ pub const UNPACKED_ENTRY_BYTES: u64 = 4 << 10;
 /// The published port in a spec that lets the engine choose one.
 const ANY_PORT: u32 = 0;
 
+/// A namespace of the kernel that containers can share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Namespace {
+    Network,
+    Ipc,
+    Pid,
+}
+
+impl Namespace {
+    pub const ALL: [Self; 3] = [Self::Network, Self::Ipc, Self::Pid];
+
+    /// Returns the key of a service in compose files.
+    pub fn compose_key(self) -> &'static str {
+        match self {
+            Self::Network => "network_mode",
+            Self::Ipc => "ipc",
+            Self::Pid => "pid",
+        }
+    }
+
+    /// Returns what messages call the namespace.
+    pub fn noun(self) -> &'static str {
+        match self {
+            Self::Network => "network",
+            Self::Ipc => "IPC namespace",
+            Self::Pid => "PID namespace",
+        }
+    }
+
+    fn option(self) -> &'static str {
+        match self {
+            Self::Network => NETWORK_OF,
+            Self::Ipc => IPC_OF,
+            Self::Pid => PID_OF,
+        }
+    }
+}
+
 /// An instruction to add to a container.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Instruction<'a> {
@@ -30,8 +68,8 @@ pub enum Instruction<'a> {
     FillVolume { volume: &'a str, image: &'a str },
     /// The volumes that the image declares outlast the task.
     KeepImageVolumes,
-    /// The container has the network of the container of another service on its node.
-    NetworkOf { service: &'a str },
+    /// The container has a namespace of the container of another service on its node.
+    Share { namespace: Namespace, service: &'a str },
     /// In the container, the names of its service resolve to the container itself.
     OwnNames,
     /// A port in host mode listens only on one IP address of its node.
@@ -93,6 +131,16 @@ impl<'a> Instructions<'a> {
         self.0.values(NETWORK_OF).next()
     }
 
+    /// Returns the namespaces that the container gets from the service of [`Self::namespace_owner`].
+    pub fn shared_namespaces(self) -> impl Iterator<Item = Namespace> + use<'a> {
+        Namespace::ALL.into_iter().filter(move |namespace| self.0.contains(namespace.option()))
+    }
+
+    /// Returns the name of the service whose container shares any namespace with this one. There is at most one.
+    pub fn namespace_owner(self) -> Option<&'a str> {
+        self.0.values(self.shared_namespaces().next()?.option()).next()
+    }
+
     /// Whether, in the container, the names of its service resolve to the container itself.
     pub fn has_own_names(self) -> bool {
         self.0.contains(OWN_NAMES)
@@ -140,7 +188,9 @@ impl ContainerSpec {
                 self.add_option(FILL_VOLUME, &format!("{volume}={image}"))
             }
             Instruction::KeepImageVolumes => self.add_option(KEEP_IMAGE_VOLUMES, ON),
-            Instruction::NetworkOf { service } => self.add_option(NETWORK_OF, service),
+            Instruction::Share { namespace, service } => {
+                self.add_option(namespace.option(), service)
+            }
             Instruction::OwnNames => self.add_option(OWN_NAMES, ON),
             Instruction::PortAddress { port, address } => {
                 self.add_option(PORT_ADDRESS, &format!("{}={address}", port.address_key()))

@@ -23,8 +23,8 @@ pub use self::{
     hooks::{Hook, HookPhase},
     image_mounts::ImageMount,
     instructions::{
-        Instruction, Instructions, PortAddress, UNPACKED_BYTES_MAX, UNPACKED_ENTRY_BYTES,
-        VolumeFill, volume_name,
+        Instruction, Instructions, Namespace, PortAddress, UNPACKED_BYTES_MAX,
+        UNPACKED_ENTRY_BYTES, VolumeFill, volume_name,
     },
     table::{
         ContainerOption, DEVICE, DOMAIN_NAME, FILL_VOLUME, GPUS, IMAGE_MOUNT, KEEP_IMAGE_VOLUMES,

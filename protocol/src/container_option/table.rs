@@ -20,6 +20,10 @@ pub const FILL_VOLUME: &str = "fill-volume";
 pub const UNPACK: &str = "unpack";
 /// The instruction with the name of a service on the same node, whose container shares its network with this one.
 pub const NETWORK_OF: &str = "network-of";
+/// The same for the IPC namespace.
+pub(super) const IPC_OF: &str = "ipc-of";
+/// The same for the namespace of processes.
+pub(super) const PID_OF: &str = "pid-of";
 /// The instruction that resolves the names of a service, in each container, to that container.
 pub const OWN_NAMES: &str = "own-names";
 /// The instruction that lets the volumes which an image declares outlast the task.
@@ -142,6 +146,7 @@ pub const OPTIONS: &[ContainerOption] = &[
         .in_compose("ipc")
         .in_engine("IpcMode")
         .for_admins(),
+    option(IPC_OF, Text).for_admins(),
     option(KEEP_IMAGE_VOLUMES, Switch),
     option(NETWORK, Word(&[NO_NETWORK])).in_engine("NetworkMode"),
     option(NETWORK_OF, Text).for_admins(),
@@ -151,6 +156,7 @@ pub const OPTIONS: &[ContainerOption] = &[
         .for_admins(),
     option(OWN_NAMES, Switch),
     option("pid", Word(&["host"])).in_compose("pid").in_engine("PidMode").for_admins(),
+    option(PID_OF, Text).for_admins(),
     option(PORT_ADDRESS, Pairs),
     option("privileged", Switch).in_compose("privileged").in_engine("Privileged").for_admins(),
     option(PRIVILEGED_HOOK, Pairs).for_admins(),

@@ -120,6 +120,8 @@ fn status() -> impl Strategy<Value = wire::TaskStatus> {
             is_unhealthy: false,
             stop_reason: 0,
             has_health_check: false,
+            name: String::new(),
+            listening_ports: Vec::new(),
             is_ended_from_outside: false,
         };
         wire::task_status::RuntimeStatus::Container(container)
@@ -234,6 +236,7 @@ pub(super) fn task() -> impl Strategy<Value = wire::Task> {
             provenance: None,
             linked_sources: Default::default(),
             job_predecessor_id: String::new(),
+            awaited_ports: Vec::new(),
             copy_checks: Vec::new(),
         })
 }

@@ -318,6 +318,7 @@ impl From<&Task> for wire::Task {
             provenance: None,
             linked_sources: Default::default(),
             job_predecessor_id: String::new(),
+            awaited_ports: Vec::new(),
             update_iteration: task.update_iteration,
             first_attempt: task.first_attempt,
             created_index: task.created_index,

@@ -259,13 +259,21 @@ impl Engine {
         fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
     }
 
-    /// The names of the running containers of a service, sorted.
+    /// The running containers of a service in the order of their names: their IDs if Compose would name them so, or else their names.
     pub(crate) fn running(&self, service: &str) -> Result<Vec<String>, String> {
         let filter = format!("--filter label=com.docker.swarm.service.name={service}");
-        let listed = self.try_docker(&format!("ps {filter} --format {{{{.Names}}}}"))?;
-        let mut names: Vec<_> = listed.lines().map(str::to_owned).collect();
-        names.sort();
-        Ok(names)
+        let listed =
+            self.try_docker(&format!("ps {filter} --format {{{{.Names}}}}/{{{{.ID}}}}"))?;
+        let mut containers: Vec<_> =
+            listed.lines().filter_map(|line| line.split_once('/')).collect();
+        containers.sort_unstable();
+
+        // A name such as `shop-web-1` passes from one container to the next.
+        let compose_prefix = format!("{}-", service.replacen('_', "-", 1));
+        let lasting = |(name, id): (&str, &str)| {
+            if name.starts_with(&compose_prefix) { id } else { name }.to_owned()
+        };
+        Ok(containers.into_iter().map(lasting).collect())
     }
 
     /// Everything that the engine knows of a container.

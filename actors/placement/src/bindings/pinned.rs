@@ -53,14 +53,14 @@ impl PinnedService {
         self.paths.iter().any(|path| path.name() == name)
     }
 
-    /// Whether one of two services runs in the network of the other.
+    /// Whether one of two services runs in a namespace of the other, such as its network.
     pub fn is_beside(&self, other: &Self) -> bool {
-        self.network_owner() == Some(other.service.name())
-            || other.network_owner() == Some(self.service.name())
+        self.namespace_owner() == Some(other.service.name())
+            || other.namespace_owner() == Some(self.service.name())
     }
 
-    fn network_owner(&self) -> Option<&str> {
-        self.service.task_spec()?.instructions().network_owner()
+    fn namespace_owner(&self) -> Option<&str> {
+        self.service.task_spec()?.instructions().namespace_owner()
     }
 
     /// Says why no move can take the service to another node.

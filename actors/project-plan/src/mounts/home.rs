@@ -53,14 +53,14 @@ impl MountPlanner<'_> {
             || spec.bind_mounts().next().is_some()
             || self.follows_folder_volume(spec)
             || self.uses_loopback(spec)
-            || self.network_group(spec).is_some()
+            || self.namespace_group(spec).is_some()
             || self.joins_engine_network(spec)
             || self.runs_beside_traefik(spec)
     }
 
     /// Says why a service has a home, as the end of a sentence.
     pub(super) fn reason_for_home(&self, spec: &ServiceSpec) -> &'static str {
-        if self.network_group(spec).is_some() {
+        if self.namespace_group(spec).is_some() {
             "with the services that share its network"
         } else if self.joins_engine_network(spec) {
             "because the Docker engine of that node has its external network"
@@ -77,7 +77,7 @@ impl MountPlanner<'_> {
     /// applies decides. Fails if the service needs one node and none fits, or if its recorded paths are on two nodes.
     pub(super) fn home(&self, spec: &ServiceSpec) -> Result<Option<String>, String> {
         // Services that share one network stack run on one node.
-        if let Some(group) = self.network_group(spec) {
+        if let Some(group) = self.namespace_group(spec) {
             return self.home_of_group(group).map(Some);
         }
         // The choice of an earlier deployment stands, because the data is there.

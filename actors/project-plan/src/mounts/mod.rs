@@ -169,7 +169,7 @@ struct MountPlanner<'p> {
     /// Whether a service on the network of its node may use a port of another service on loopback.
     shares_loopback: bool,
     /// The services that share a network, with the specs that they have in the files.
-    network_groups: Vec<Vec<ServiceSpec>>,
+    namespace_groups: Vec<Vec<ServiceSpec>>,
     plan: MountPlan,
     findings: Vec<Finding>,
 }
@@ -195,7 +195,7 @@ impl<'p> MountPlanner<'p> {
             keeps_earlier_path: false,
             sources: Sources::new(project, &all, cluster),
             shares_loopback: home::shares_loopback(&all),
-            network_groups: together::network_groups(&all),
+            namespace_groups: together::namespace_groups(&all),
             plan: MountPlan { record: cluster.record.clone(), ..MountPlan::default() },
             findings: Vec::new(),
         }

@@ -1,4 +1,4 @@
-//! Keeps services on one node that need each other there: those that share a network, and Traefik with the containers
+//! Keeps services on one node that need each other there: those that share a namespace, and Traefik with the containers
 //! that it finds through the socket of its engine.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,11 +16,11 @@ use super::{MountPlanner, RESET_ADVICE};
 /// The label that tells Traefik in which network it reaches a container.
 const NETWORK_LABEL: &str = "traefik.docker.network";
 
-/// Returns the services among `specs` that share a network with another one, in groups.
-pub(super) fn network_groups(specs: &[&ServiceSpec]) -> Vec<Vec<ServiceSpec>> {
+/// Returns the services among `specs` that share a namespace, such as a network, with another one, in groups.
+pub(super) fn namespace_groups(specs: &[&ServiceSpec]) -> Vec<Vec<ServiceSpec>> {
     let mut groups = Vec::new();
     for owner in specs {
-        let joiners = specs.iter().filter(|spec| network_owner(spec) == Some(owner.name()));
+        let joiners = specs.iter().filter(|spec| namespace_owner(spec) == Some(owner.name()));
         let mut group = Vec::from_iter(joiners.map(|spec| (*spec).clone()));
         if !group.is_empty() {
             group.push((*owner).clone());
@@ -58,8 +58,8 @@ pub(super) fn group_members(specs: &[&ServiceSpec]) -> BTreeMap<String, Vec<Stri
     members
 }
 
-fn network_owner(spec: &ServiceSpec) -> Option<&str> {
-    spec.container()?.instructions().network_owner()
+fn namespace_owner(spec: &ServiceSpec) -> Option<&str> {
+    spec.container()?.instructions().namespace_owner()
 }
 
 /// Whether Traefik routes to a service by the labels of its containers, and not by those of the service.
@@ -94,14 +94,14 @@ fn networks(spec: &ServiceSpec) -> BTreeSet<&str> {
 }
 
 impl MountPlanner<'_> {
-    /// Returns the services that share the network of a service, with that service.
-    pub(super) fn network_group(&self, spec: &ServiceSpec) -> Option<&[ServiceSpec]> {
+    /// Returns the services that share a namespace of a service, with that service.
+    pub(super) fn namespace_group(&self, spec: &ServiceSpec) -> Option<&[ServiceSpec]> {
         let is_member =
             |group: &&Vec<ServiceSpec>| group.iter().any(|one| one.name() == spec.name());
-        self.network_groups.iter().find(is_member).map(Vec::as_slice)
+        self.namespace_groups.iter().find(is_member).map(Vec::as_slice)
     }
 
-    /// Returns the ID of the node that runs all services of `group`, which share one network namespace.
+    /// Returns the ID of the node that runs all services of `group`, which share a namespace.
     ///
     /// A node to which a member is already tied comes first, then a node whose Docker engine has the networks that a
     /// member joins, then any suitable node. Fails if the members are tied to different nodes, or if no node suits
@@ -126,7 +126,7 @@ impl MountPlanner<'_> {
         if homes.len() > 1 {
             let nodes = Vec::from_iter(homes.iter().map(|home| self.node_name(home)));
             return Err(format!(
-                "it shares its network with other services, but they are tied to {}: bring their \
+                "it shares a namespace with other services, but they are tied to {}: bring their \
                  volumes to one node with `swarmctl volume move`; {RESET_ADVICE}",
                 nodes.join(" and ")
             ));
@@ -147,7 +147,7 @@ impl MountPlanner<'_> {
         match local.or_else(|| suitable.next()) {
             Some(node) => Ok(node.id.clone()),
             None => {
-                Err("it shares its network with other services, and no active node has a Docker \
+                Err("it shares a namespace with other services, and no active node has a Docker \
                  engine and the required devices, and matches the constraints of all these \
                  services: add such a node"
                     .into())

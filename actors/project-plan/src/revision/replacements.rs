@@ -104,7 +104,7 @@ impl CauseSearch<'_> {
     /// Returns why a deployed service needs new tasks. The causes that need new containers come first, and then those
     /// that restart all tasks.
     fn cause(&self, spec: &ServiceSpec, facts: &ServiceFacts) -> Option<ReplaceCause> {
-        let network_owner = spec.container().and_then(|own| own.instructions().network_owner());
+        let namespace_owner = spec.container().and_then(|own| own.instructions().namespace_owner());
         let followed = &spec.facts().restarting_dependencies;
 
         if let Some(owner) = spec.hook_owner() {
@@ -119,7 +119,7 @@ impl CauseSearch<'_> {
             Some(ReplaceCause::EditedFile)
         } else if is_forced(facts.requested()) {
             Some(facts.requested())
-        } else if network_owner.is_some_and(|owner| self.with_new_tasks.contains(owner)) {
+        } else if namespace_owner.is_some_and(|owner| self.with_new_tasks.contains(owner)) {
             Some(ReplaceCause::ReplacedNetworkOwner)
         } else if followed.iter().any(|name| self.is_replaced_server(name)) {
             Some(ReplaceCause::RestartedDependency)

@@ -57,7 +57,8 @@ const IGNORED: &[(&[&str], &str)] = &[
 ];
 
 /// The keys that `swarmctl up` applies although no container option stands for them.
-const APPLIED_BY_UP: [&str; 9] = [
+const APPLIED_BY_UP: [&str; 10] = [
+    "attach",
     "container_name",
     "expose",
     "gpus",

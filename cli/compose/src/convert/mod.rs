@@ -24,7 +24,7 @@ mod rewrite;
 mod scope;
 mod service;
 mod settings;
-mod shared_network;
+mod shared_namespaces;
 mod unset_variables;
 
 use std::{
@@ -123,6 +123,8 @@ pub struct StackService {
     pub depends_on: BTreeMap<String, Condition>,
     /// The items of its `volumes_from`, in the order of their precedence.
     pub volume_sources: Vec<VolumeSource>,
+    /// Whether an attached `up` shows its output without being asked to, which `attach: false` prevents.
+    pub is_attached: bool,
     pub(crate) restrictions: ServiceRestrictions,
 }
 
@@ -177,7 +179,7 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
     }
     ports::check_conflicts(services, &converted, &mut scope);
     if scope.context.is_compose {
-        shared_network::check(services, &converted, &mut scope);
+        shared_namespaces::check(services, &converted, &mut scope);
     }
     let mut services = order::sorted(services, converted, &mut scope)?;
     for service in &mut services {

@@ -93,7 +93,7 @@ pub(super) fn attachments(
 /// accepted `host` without `networks`. No mode can be combined with the key `networks`.
 fn network_mode_refusal(mode: &str, has_networks: bool, service: &Node) -> Option<&'static str> {
     if mode.starts_with("service:") {
-        // `shared_network.rs` checks this mode.
+        // `shared_namespaces.rs` checks this mode.
         None
     } else if has_networks || !matches!(mode, "none" | "bridge" | "default") {
         Some("use either `networks`, or one of host, bridge, none and service:NAME")

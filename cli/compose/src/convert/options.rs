@@ -5,6 +5,7 @@ use protocol::{
     wire::ContainerSpec,
 };
 
+use super::shared_namespaces;
 use crate::{
     diagnostic::Result,
     notation,
@@ -14,17 +15,12 @@ use crate::{
 /// Adds a container option for each key of a service that stands for one, such as `privileged`. An empty value, as
 /// from an unset variable, counts as a missing key.
 pub(super) fn add(service: &Node, container: &mut ContainerSpec) -> Result<()> {
-    for namespace in ["ipc", "pid"].into_iter().filter_map(|key| service.get(key)) {
-        if namespace.as_text().is_some_and(|mode| mode.contains(':')) {
-            return Err(namespace.error(
-                "tasks cannot share this namespace: give both services `host` and the same node",
-            ));
-        }
-    }
+    let is_shared =
+        |key| shared_namespaces::of(service).any(|shared| shared.namespace.compose_key() == key);
 
     for option in OPTIONS {
         let Some(node) = service.get(option.compose_key) else { continue };
-        if node.as_text() == Some("") {
+        if node.as_text() == Some("") || is_shared(option.compose_key) {
             continue;
         }
 

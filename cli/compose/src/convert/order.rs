@@ -94,7 +94,10 @@ pub(super) fn sorted(
             Vec::from_iter(graph.remove(&**first).map(|open| (&**first, open, BTreeMap::new())));
         while let Some((key, mut open, mut depends_on)) = path.pop() {
             let Some((next, (condition, node))) = open.pop_first() else {
-                let place = services.map()?[key].place.clone();
+                let service = &services.map()?[key];
+                let place = service.place.clone();
+                let is_attached =
+                    service.get("attach").is_none_or(|attach| attach.flag() != Ok(false));
                 let spec = specs.remove(key).expect("every service was converted");
                 sorted.push(StackService {
                     key: key.to_owned(),
@@ -102,6 +105,7 @@ pub(super) fn sorted(
                     spec,
                     depends_on,
                     volume_sources: Vec::new(),
+                    is_attached,
                     restrictions: Default::default(),
                 });
                 written.insert(key);

@@ -15,7 +15,11 @@ use protocol::{
     },
 };
 
-use super::{hooks, interfaces, options, scope::StackScope, shared_network};
+use super::{
+    hooks, interfaces, options,
+    scope::StackScope,
+    shared_namespaces::{self, SharedNamespace},
+};
 use crate::{
     diagnostic::Result,
     notation::port,
@@ -71,10 +75,10 @@ pub(super) fn complete(
     if service.text_of("network_mode") == "none" {
         container.disable_network();
     }
-    if let Some(owner) = shared_network::owner_key(service) {
+    for SharedNamespace { namespace, owner } in shared_namespaces::of(service) {
         let service = &scope.service_name(owner);
         container
-            .add_instruction(Instruction::NetworkOf { service })
+            .add_instruction(Instruction::Share { namespace, service })
             .map_err(|why| scope.root.error(why))?;
     }
     add_labels(key, service, container, scope)?;

@@ -9,7 +9,7 @@ use std::{
 use protocol::{container_option::volume_name, local_volume::SLOT_SUFFIX};
 use rollout::plan::data::anonymous::VolumeSource;
 
-use super::{scope::project_service_name, shared_network::owner_key};
+use super::{scope::project_service_name, shared_namespaces};
 use crate::{
     context::{Context, NESTING_MAX},
     diagnostic::Result,
@@ -45,7 +45,8 @@ pub(super) fn resolve_references(
     for (key, service) in services.iter_mut() {
         new_volumes.extend(name_anonymous_volumes(key, service));
         resolve_links(service, &mut link_aliases)?;
-        if let Some(owner) = owner_key(service).map(str::to_owned) {
+        let owners = shared_namespaces::of(service).map(|shared| shared.owner.to_owned());
+        for owner in Vec::from_iter(owners) {
             imply_dependency(service, &owner);
         }
     }

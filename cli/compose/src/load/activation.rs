@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{Options, variables::Variables};
+use protocol::container_option::Namespace;
+
 use crate::{
     context::Context,
     diagnostic::{Diagnostic, Place, suggestion},
@@ -72,7 +74,9 @@ fn with_dependencies(services: &Mapping, keys: &[String]) -> BTreeSet<String> {
 fn references(service: &Node) -> Vec<&str> {
     let dependencies = service.get("depends_on").and_then(Node::as_map).into_iter().flatten();
     let mut keys = Vec::from_iter(dependencies.map(|(key, _)| key.as_str()));
-    keys.extend(service.text_of("network_mode").strip_prefix("service:"));
+    for namespace in Namespace::ALL {
+        keys.extend(service.text_of(namespace.compose_key()).strip_prefix("service:"));
+    }
 
     for list in ["links", "volumes_from"] {
         let items = Field(service.get(list)).one_or_more().iter().filter_map(Node::as_text);

@@ -285,20 +285,21 @@ fn hosts(node: &mut Node) -> Result<()> {
     Ok(())
 }
 
-/// Records in `volume`, the long form of a bind mount in a Compose project, two facts that expanding `item` would
-/// lose: the relative spelling of the source, and whether a missing source is created.
+/// Records in `volume`, the long form of a bind mount in a Compose project, the relative spelling of its source, which
+/// expanding `item` would lose, and whether a missing source is created.
 fn complete_project_bind(item: &Node, volume: &mut Node) {
     let source = volume.text_of("source");
     if !short_syntax::is_absolute(source) {
         volume.insert(RELATIVE_SOURCE_KEY, item.with_text(source));
     }
 
-    // Compose creates a missing source if the mount has the short form.
-    if item.as_text().is_some() {
-        let mut options = volume.remove("bind").unwrap_or(item.with_fields([]));
+    // Compose creates a missing source in either form, unless the file forbids that.
+    let given = volume.remove("bind").filter(|options| !options.is_null());
+    let mut options = given.unwrap_or(item.with_fields([]));
+    if options.get("create_host_path").is_none() {
         options.insert("create_host_path", item.with_text("true"));
-        volume.insert("bind", options);
     }
+    volume.insert("bind", options);
 }
 
 /// Returns an item of `devices` as `SOURCE[:TARGET][:PERMISSIONS]`, the form of its container option.

@@ -214,6 +214,19 @@ fn variables(project: &Project<'_>, format: Option<ConfigFormat>) -> Page {
         return table.align(Layout::LIST);
     }
 
+    if format == Some(ConfigFormat::Yaml) {
+        // A string of JSON is one of YAML too.
+        let entries = uses.iter().map(|(name, used)| {
+            format!(
+                "{name}:\n  name: {name}\n  defaultvalue: {}\n  presencevalue: {}\n  required: {}\n",
+                json!(used.default),
+                json!(used.alternative),
+                used.is_required
+            )
+        });
+        return Page::of_document(String::from_iter(entries));
+    }
+
     let entries = uses.iter().map(|(name, used)| {
         let fields = json!({
             "Name": name,
@@ -223,8 +236,5 @@ fn variables(project: &Project<'_>, format: Option<ConfigFormat>) -> Page {
         });
         (name, fields)
     });
-    if format == Some(ConfigFormat::Yaml) {
-        return Page::of_lines(entries.map(|(name, fields)| format!("{name}: {fields}")));
-    }
     Page::of_document(format!("{:#}\n", Value::from_iter(entries)))
 }

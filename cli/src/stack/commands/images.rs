@@ -4,7 +4,11 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use compose::{Build, Dependencies, Stack};
-use protocol::{finding::FindingCode, image::is_host, wire::ServiceSpec};
+use protocol::{
+    finding::FindingCode,
+    image::is_host,
+    wire::{ContainerSpec, ServiceSpec},
+};
 use rollout::compare::named_image;
 use swarm_client::{Error, object::task::image};
 
@@ -16,7 +20,7 @@ use crate::{
     stack::{
         files::ProjectFiles,
         objects::{self, spec_of},
-        project::{ProjectImages, PulledServices},
+        project::{BuildArguments, ProjectImages, PulledServices},
     },
     text,
 };
@@ -39,7 +43,7 @@ struct ImageSelection {
 pub(crate) struct BuildProject {
     #[command(flatten)]
     selection: ImageSelection,
-    /// Set a build argument
+    /// Set a build argument; `up` keeps it until the next `build` or `up --build`
     #[arg(long, value_name = "NAME=VALUE")]
     build_arg: Vec<String>,
     /// Builder of buildx to use
@@ -100,9 +104,12 @@ impl ImageSelection {
 }
 
 impl BuildProject {
+    fn arguments(&self) -> BuildArguments {
+        BuildArguments::of_flags(&self.build_arg)
+    }
+
     fn builder_flags(&self) -> Vec<String> {
-        let mut flags =
-            Vec::from_iter(self.build_arg.iter().map(|pair| format!("--build-arg={pair}")));
+        let mut flags = self.arguments().builder_flags();
         flags.extend(self.ssh.iter().map(|agent| format!("--ssh={agent}")));
         flags.extend(self.builder.iter().map(|name| format!("--builder={name}")));
         flags.extend(self.memory.iter().map(|bytes| format!("--memory={bytes}")));
@@ -140,13 +147,8 @@ pub(super) async fn build(
     let mut images = ProjectImages::new(client, &pusher, is_dry_run);
     images.build(&mut stack, BuildOutput::Always).await?;
 
-    if !flags.build_arg.is_empty() {
-        // A plain `up` would replace these images by ones that are built without the arguments.
-        let finding =
-            FindingCode::IneffectiveFlag.general("`up` builds again, without --build-arg");
-        text::findings::print(&[
-            finding.with_remedy("deploy these images with `swarmctl up --no-build`")
-        ]);
+    for build in stack.builds.values() {
+        flags.arguments().save(&build.value.image)?;
     }
     if flags.push {
         Error::combined(push_to_registries(&stack, flags.selection.quiet)?)?;
@@ -222,6 +224,11 @@ pub(super) async fn pull(
     let mut errors = Vec::new();
     for spec in stack.services.iter().map(|service| &service.spec).filter(is_selected_by_policy) {
         if !has_tag_in_registry(&stack, spec) {
+            if stack.builds.contains_key(spec.name()) && !flags.selection.quiet {
+                let key = spec.container().and_then(ContainerSpec::compose_service_key);
+                let key = key.unwrap_or(spec.name());
+                text::report_line(format!("`up` builds the image of {key}, so it is not pulled"));
+            }
             continue;
         }
 

@@ -3,6 +3,7 @@
 
 mod attached;
 mod config;
+mod container_rows;
 mod copy;
 mod data_notes;
 mod deployments;

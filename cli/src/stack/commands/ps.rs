@@ -12,14 +12,20 @@ use protocol::{
     wire::{Service, Task},
 };
 use rollout::health::TaskCondition;
+use serde_json::Value;
 use swarm_client::{
     Client, Error,
     object::task::{created, is_wanted},
 };
 
-use super::{ServiceKeys, target::DeployedProject};
+use super::{
+    ServiceKeys,
+    container_rows::{self, IdLength},
+    target::DeployedProject,
+};
 use crate::{
     connection::Connection,
+    output::{Format, Template},
     stack::{files::ProjectFiles, objects},
     task::{
         container_state::ContainerState,
@@ -75,16 +81,9 @@ pub(super) async fn run(
         services.extend(objects::runs_of(&mut project.client, &services).await?);
     }
 
-    // Compose would take its columns from Docker's settings, so tell a user who has set them why these differ.
-    if flags.options.is_plain_table() && lists_tasks && has_docker_format() {
-        let finding =
-            FindingCode::IneffectiveFlag.general("psFormat in Docker's config.json is ignored");
-        text::findings::print(&[finding.with_remedy("use --format")]);
-    }
-
     let tasks = flags.tasks(&mut project.client, &services).await?;
     if lists_tasks {
-        return ps::print_tasks(&mut project.client, &flags.options, tasks).await;
+        return print(&mut project, &flags.options, tasks).await;
     }
 
     let listed = BTreeSet::from_iter(tasks.iter().map(|task| &task.service_id));
@@ -92,16 +91,59 @@ pub(super) async fn run(
     text::print(&Page::of_lines(services.iter().map(|service| project.key_of(service))))
 }
 
-/// Whether Compose would print other columns than its default ones for this user.
-fn has_docker_format() -> bool {
-    let in_home = || Some(env::home_dir()?.join(".docker"));
-    let Some(folder) = env::var_os("DOCKER_CONFIG").map(PathBuf::from).or_else(in_home) else {
-        return false;
-    };
+/// Prints a table of tasks for people, or their containers for a script.
+async fn print(
+    project: &mut DeployedProject,
+    options: &PsOptions,
+    tasks: Vec<Task>,
+) -> Result<(), Error> {
+    let listing = options.listing();
+    let template = listing.template();
+    if listing.quiet {
+        let containers = containers(project, tasks, IdLength::Whole).await?;
+        let ids = containers.iter().filter_map(|container| container["ID"].as_str());
+        return text::print(&Page::of_lines(ids));
+    }
 
-    let file = fs::read(folder.join("config.json")).unwrap_or_default();
-    serde_json::from_slice::<serde_json::Value>(&file)
-        .is_ok_and(|settings| settings["psFormat"].is_string())
+    let length = if options.is_whole() { IdLength::Whole } else { IdLength::Short };
+    if let Some(template) = template {
+        return template.print(containers(project, tasks, length).await?);
+    }
+    if listing.output.format == Format::Table
+        && let Some(template) = docker_format()
+    {
+        // The setting is also meant for `docker ps`, which has more fields.
+        match template.print(containers(project, tasks.clone(), length).await?) {
+            Err(Error::Usage(cause)) => {
+                let message = format!("psFormat in Docker's config.json is ignored: {cause}");
+                text::findings::print(&[FindingCode::IneffectiveFlag.general(message)]);
+            }
+            printed => return printed,
+        }
+    }
+    ps::print_tasks(&mut project.client, options, tasks).await
+}
+
+async fn containers(
+    project: &mut DeployedProject,
+    tasks: Vec<Task>,
+    length: IdLength,
+) -> Result<Vec<Value>, Error> {
+    let rows = ps::template_rows(&mut project.client, tasks).await?;
+    Ok(container_rows::of(rows, &project.name, length))
+}
+
+/// Returns the template that the user has set for `docker ps`. Compose uses it too.
+fn docker_format() -> Option<Template> {
+    let in_home = || Some(env::home_dir()?.join(".docker"));
+    let folder = env::var_os("DOCKER_CONFIG").map(PathBuf::from).or_else(in_home)?;
+    let settings: Value =
+        serde_json::from_slice(&fs::read(folder.join("config.json")).ok()?).ok()?;
+
+    match Format::parse(settings["psFormat"].as_str()?).ok()? {
+        Format::Template(template) => Some(template),
+        Format::Table | Format::Json => None,
+    }
 }
 
 impl ListTasks {

@@ -45,7 +45,7 @@ pub(crate) struct UpProject {
     /// Do not deploy the dependencies of the named services
     #[arg(long)]
     no_deps: bool,
-    /// Build the images, which is the default
+    /// Build the images, which is the default, but without the arguments of an earlier `build`
     #[arg(long)]
     build: bool,
     /// Do not build; use the images that were built earlier, or else the deployed images
@@ -82,6 +82,9 @@ pub(crate) struct UpProject {
     disposable: bool,
     #[command(flatten)]
     attach: AttachFlags,
+    /// Like --attach for all services but this one; it has no effect with --detach or --wait
+    #[arg(long, value_name = "SERVICE")]
+    no_attach: Vec<String>,
     #[command(flatten)]
     options: DeployOptions,
 }
@@ -177,6 +180,9 @@ pub(super) async fn run(
     connection: &Connection,
 ) -> Result<(), Error> {
     let files = files.followed_by(flags.files.clone());
+    if flags.may_attach() {
+        flags.attach.hidden.clone_from(&flags.no_attach);
+    }
     let mut stack = flags.selected_stack(&files)?;
     flags.complete_options(&files);
     flags.mark_forced_replacements(&stack);
@@ -228,6 +234,13 @@ pub(super) async fn run(
 }
 
 impl UpProject {
+    /// Whether no flag contradicts an attachment. Compose accepts `--no-attach` beside these flags, but not `--attach`.
+    fn may_attach(&self) -> bool {
+        let chooses_wait = self.options.manner.wants_wait().is_some();
+
+        !(chooses_wait || self.no_start || self.no_recreate || self.options.rollback_on_failure)
+    }
+
     fn selected_stack(&self, files: &ProjectFiles) -> Result<Stack, Error> {
         let keys = &self.services.keys;
         let stack = files.stack_for(keys, |project| {
@@ -253,6 +266,7 @@ impl UpProject {
         options.pull = self.pull.map(Into::into);
         options.awaits_first_starts = !self.no_start;
         options.is_build_implied = !self.build;
+        options.is_build_requested = self.build;
 
         if self.no_build {
             options.builds = BuildPolicy::Nothing;

@@ -12,7 +12,7 @@ use protocol::{
 use rollout::compare::named_image;
 use swarm_client::{Client, Error, image::PinnedImage};
 
-use super::pack;
+use super::{BuildArguments, pack};
 use crate::{
     image::{
         StoredName,
@@ -90,7 +90,16 @@ impl<'p> ProjectImages<'p> {
 
         // Later steps must still know which services have a build.
         let skipped = Vec::from_iter(stack.builds.extract_if(.., is_skipped));
+        if !options.is_build_requested {
+            self.findings.extend(add_earlier_arguments(stack)?);
+        }
         self.build(stack, output).await?;
+        if options.is_build_requested && !self.is_dry {
+            for build in stack.builds.values() {
+                BuildArguments::default().save(&build.value.image)?;
+            }
+        }
+
         stack.builds.extend(skipped);
         Ok(())
     }
@@ -340,6 +349,26 @@ impl<'p> ProjectImages<'p> {
         let name = format!("files/{}", volume.to_lowercase().replace('_', "-"));
         Ok(self.push(name, &archive).await?.pinned())
     }
+}
+
+/// Gives each build the arguments of the last `build --build-arg`. Returns a note for each build that has some.
+fn add_earlier_arguments(stack: &mut Stack) -> Result<Vec<Finding>, Error> {
+    let mut notes = Vec::new();
+    for (service, build) in &mut stack.builds {
+        let arguments = BuildArguments::load(&build.value.image)?;
+        let names = arguments.names();
+        if names.is_empty() {
+            continue;
+        }
+
+        build.value.add_flags(&arguments.builder_flags());
+        let statement = format!(
+            "is built with {} from the last `build`; --build leaves that out",
+            names.join(", ")
+        );
+        notes.push(FindingCode::ImageSource.of_service(service, statement));
+    }
+    Ok(notes)
 }
 
 /// Whether a service is deployed with an image, or the local Docker has it.

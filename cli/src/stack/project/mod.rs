@@ -2,6 +2,7 @@
 
 mod anonymous_paths;
 mod anonymous_volumes;
+mod build_arguments;
 mod builds;
 mod certificates;
 mod changed_links;
@@ -44,6 +45,7 @@ use self::{
     named_images::Deployed, sent_folders::SentFolders,
 };
 pub(super) use self::{
+    build_arguments::BuildArguments,
     builds::ProjectImages,
     certificates::check_served,
     changed_links::check_links,

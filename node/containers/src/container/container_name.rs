@@ -1,4 +1,4 @@
-//! Gives the container of a task the `container_name` of its service.
+//! Gives the container of a project's task the name that it would have under Compose, such as `shop-web-1`.
 //!
 //! Each container is created under the name of its task, because earlier ones stay for their logs. It then takes the
 //! name from the earlier container that has it, and never from one of another stack or another program.
@@ -29,14 +29,20 @@ enum NameClaim {
 }
 
 impl TaskContainer {
-    /// Renames the container if its name is due. Returns a remark for the task's status if it cannot have the name. The
-    /// task runs all the same, and its name resolves in its networks.
+    /// Renames the container if its name is due. Returns a remark for the task's status if it cannot have its
+    /// `container_name`. The task runs all the same, and that name resolves in its networks.
+    ///
+    /// A default name that is taken causes no remark: the stopped containers of Compose keep theirs after a migration.
     pub(super) async fn claim_name(&self, own: &ObservedContainer) -> Option<String> {
-        let name = self.task.container_name().filter(|name| own.settings.name != *name)?;
+        let name = self.task.compose_name().filter(|name| own.settings.name != *name)?;
+        let is_requested = self.task.container_name().is_some();
+        if !is_requested && own.settings.is_renamed_by_operator(&self.task) {
+            return None;
+        }
 
-        match self.try_claim(own, name).await {
+        match self.try_claim(own, &name).await {
             Ok(NameClaim::Take | NameClaim::Wait) => None,
-            Ok(NameClaim::Refused) => Some(describe_taken_name(name)),
+            Ok(NameClaim::Refused) => is_requested.then(|| describe_taken_name(&name)),
             Err(error) => {
                 tracing::warn!(task_id = self.task.id, name, %error, "container not renamed");
                 None

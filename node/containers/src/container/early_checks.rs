@@ -35,10 +35,11 @@ impl TaskContainer {
     /// Decides whether the next run is checked early. That precedes its start, which would fill an empty volume.
     pub(super) async fn plan_early_checks(&self, container: &ObservedContainer) {
         let data = self.examine_data(container).await;
-        let was_healthy =
-            data.is_some_and(|data| self.node.health.was_healthy(&self.task.service_id, data));
+        let health = &self.node.health;
+        let is_safe =
+            data.is_some_and(|data| health.needs_no_initialisation(&self.task.service_id, data));
 
-        self.early_checks.since.set(was_healthy.then(Instant::now));
+        self.early_checks.since.set(is_safe.then(Instant::now));
         self.early_checks.is_recorded.set(false);
     }
 

@@ -36,10 +36,18 @@ const ENGINE_STOPPED: &str = "task: interrupted by a stop of its Docker engine";
 pub(super) struct StatusRemarks {
     /// The text that the status shows. Unknown if an earlier daemon has started the task.
     pub(super) shown: RefCell<Option<String>>,
+    facts: RefCell<ReportedFacts>,
     /// Says which sent folders have not got the version of this task.
     pub(super) about_folders: RefCell<Vec<String>>,
     /// Whether the status has said that the container waits for its first health check.
     has_reported_start: Cell<bool>,
+}
+
+/// What the status has beside its text, and what can change while the container runs.
+#[derive(Clone, Default, PartialEq)]
+struct ReportedFacts {
+    name: String,
+    listening_ports: Vec<u32>,
 }
 
 /// What becomes of a container whose health checks fail.
@@ -88,6 +96,7 @@ impl TaskContainer {
                     Box::pin(self.record_health(&container)).await;
                     Box::pin(self.check_manual_changes(&container, until_running)).await?;
                     if until_running && container.phase == ContainerPhase::Running {
+                        Box::pin(self.await_member_ports(&container)).await?;
                         return Box::pin(self.await_route_target(&container)).await;
                     }
                     if until_running && self.take_unreported_start() {
@@ -115,6 +124,7 @@ impl TaskContainer {
                 _ = changed => continue,
                 () = Box::pin(self.early_pass(&container)), if until_running => continue,
                 () = Box::pin(self.change_of_routes(&container)), if !until_running => continue,
+                () = Box::pin(self.change_of_member_ports()), if !until_running => continue,
                 loss = self.lost_connection(&container) => loss,
             };
 
@@ -195,13 +205,16 @@ impl TaskContainer {
             biased;
             error = overlays.disconnection(container) => error,
             error = api_socket.loss() => error,
-            error = Box::pin(self.loss_of_shared_network(container)) => error,
+            error = Box::pin(self.loss_of_shared_namespace(container)) => error,
         }
     }
 
-    /// Whether a started container has yet to pass a health check, to listen for its routes, or to survive a restart.
+    /// Whether a started container has yet to pass a health check, to listen for its routes or its group, or to survive a
+    /// restart.
     fn must_get_ready(&self, container: &ObservedContainer) -> bool {
-        container.has_health_check || self.runs.has_restarted() || !self.route_targets().is_empty()
+        let must_listen = !self.route_targets().is_empty() || self.member_ports.awaits_any();
+
+        container.has_health_check || self.runs.has_restarted() || must_listen
     }
 
     /// Whether a container that has never been healthy may run on although its checks fail.
@@ -261,6 +274,11 @@ impl TaskContainer {
         self.overlays().set_name_sources(Some(container)).await;
         container.remove_restart_policy(&self.node.engine).await;
         let name_remark = Box::pin(self.claim_name(container)).await;
+        let facts = ReportedFacts {
+            name: settings.name.clone(),
+            listening_ports: self.member_ports.listening(),
+        };
+        let has_same_facts = self.remarks.facts.replace(facts.clone()) == facts;
         if is_starting {
             let paused = ExecutorError::Temporary(PAUSED.to_owned());
             return if settings.is_paused { Err(paused) } else { Ok(()) };
@@ -279,7 +297,7 @@ impl TaskContainer {
 
         let changes = remarks.join("; ");
         match self.remarks.shown.replace(Some(changes.clone())) {
-            Some(shown) if shown == changes => Ok(()),
+            Some(shown) if shown == changes && has_same_facts => Ok(()),
             Some(_) | None => Err(ExecutorError::InProgress("started".to_owned())),
         }
     }

@@ -123,7 +123,7 @@ async fn translate(
 
 /// Returns the listeners in the network of a process, except those on loopback: some servers listen there first,
 /// while they initialise their data.
-async fn listeners_of(pid: i32) -> io::Result<Vec<SocketAddr>> {
+pub(super) async fn listeners_of(pid: i32) -> io::Result<Vec<SocketAddr>> {
     let read = spawn_blocking(move || listening_sockets::of_process(pid)).await;
     let sockets = read.map_err(|failure| match failure.try_into_panic() {
         Ok(panic) => resume_unwind(panic),

@@ -78,7 +78,13 @@ impl TaskContainer {
     /// Returns the status of the container. A task without volumes reports that only if it would keep them, so that
     /// other statuses stay small.
     pub(crate) fn container_status(&self) -> Option<ContainerStatus> {
-        let mut status = self.observation.last.borrow().as_ref()?.status.clone();
+        let last = self.observation.last.borrow();
+        let container = last.as_ref()?;
+        let mut status = container.status.clone();
+        if self.task.compose_name().is_some() {
+            status.name.clone_from(&container.settings.name);
+        }
+        status.listening_ports = self.member_ports.listening();
         // `docker pause` does not count, because an update would take it for a failure and roll back.
         status.is_unhealthy =
             self.unhealthy.remark().is_some() || self.observation.frozen_remark().is_some();

@@ -14,6 +14,7 @@ mod image_volumes;
 mod journals;
 mod linked_sources;
 mod liveness;
+mod member_ports;
 mod mount_sources;
 mod name_files;
 mod observation;
@@ -29,7 +30,7 @@ mod restart;
 mod route_target;
 mod runs;
 mod sent_files;
-mod shared_network;
+mod shared_namespaces;
 mod shutdown;
 mod source_folders;
 mod start_failure;
@@ -94,6 +95,7 @@ pub(super) struct TaskContainer {
     early_checks: early_checks::EarlyChecks,
     last_hooks: hooks::LastHooks,
     target_wait: route_target::TargetWait,
+    member_ports: member_ports::MemberPorts,
 
     // While the container runs.
     /// Collects its events across all steps, also those that fail.
@@ -129,6 +131,7 @@ impl TaskContainer {
             early_checks: Default::default(),
             last_hooks: Default::default(),
             target_wait: Default::default(),
+            member_ports: member_ports::MemberPorts::new(&task),
 
             history: Default::default(),
             remarks: Default::default(),
@@ -274,6 +277,7 @@ impl TaskContainer {
 
         // If the removal fails, the agent has the rest removed as that of an unknown task.
         self.node.forget(&self.task.id);
+        self.node.config.api.set_container(&self.task.id, None);
         self.forget_process();
         let removed = if self.has_successor() { Ok(()) } else { self.remove_container().await };
 
@@ -385,6 +389,7 @@ impl TaskContainer {
         self.runs.record_end_of_task();
         let container_id = self.container_status().map(|status| status.container_id);
         self.node.ended_tasks.borrow_mut().insert(task_id.clone(), container_id);
+        self.node.config.api.set_container(task_id, None);
         if self.has_successor() {
             return;
         }

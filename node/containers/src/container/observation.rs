@@ -70,6 +70,9 @@ impl TaskContainer {
             container.map(|found| self.after_takeover(self.node.health.with_early_pass(found)));
         if container.is_some() {
             self.observation.last.borrow_mut().clone_from(&container);
+            if !self.node.ended_tasks.borrow().contains_key(&self.task.id) {
+                self.node.config.api.set_container(&self.task.id, Some(&id));
+            }
         }
         if let Some(running) = container.as_ref().filter(|found| found.is_running()) {
             self.record_process(running);

@@ -41,7 +41,7 @@ enum Step {
     ForbidNewFolders,
     AwaitMountSources,
     CreateProjectVolumes,
-    AwaitNetworkOwner,
+    AwaitNamespaceOwner,
     RestoreNameFiles,
     HandOverPrivateFiles,
     UpdateSentFolders,
@@ -52,7 +52,7 @@ enum Step {
     LabelBindMounts,
     ProvideVolumeParts,
     MountImages,
-    ShareNetwork,
+    ShareNamespaces,
     Create,
     HandOverNewFolders,
     DeliverJournals,
@@ -84,7 +84,7 @@ const STEPS: &[(Step, &[Occasion])] = &[
     (Step::CreateMountSources, &[Creation, Takeover]),
     (Step::ProvideFolders, &[Creation, FirstStart, Takeover, Crash, Interruption]),
     (Step::CreateProjectVolumes, &[Creation]),
-    (Step::AwaitNetworkOwner, &[Takeover, Crash, Interruption]),
+    (Step::AwaitNamespaceOwner, &[Takeover, Crash, Interruption]),
     // The next step reads a file of the container, for which the engine needs the sources of all mounts.
     (Step::RestoreNameFiles, &[Takeover, Interruption, Standby]),
     (Step::HandOverPrivateFiles, &[FirstStart, Takeover, Interruption, Standby]),
@@ -98,7 +98,7 @@ const STEPS: &[(Step, &[Occasion])] = &[
     // The update of a sent folder may have replaced the parts.
     (Step::ProvideVolumeParts, &[Creation, FirstStart, Takeover]),
     (Step::MountImages, &[Creation]),
-    (Step::ShareNetwork, &[Creation]),
+    (Step::ShareNamespaces, &[Creation]),
     (Step::ForbidNewFolders, &[Creation]),
     (Step::Create, &[Creation]),
     (Step::HandOverNewFolders, &[FirstStart, Takeover]),
@@ -204,7 +204,7 @@ impl TaskContainer {
             Step::CheckProjectFolders => self.check_project_folders().await?,
             Step::AwaitMountSources => self.await_sources(&state.plan).await?,
             Step::CreateProjectVolumes => self.create_project_volumes().await?,
-            Step::AwaitNetworkOwner => self.await_same_owner(state.container()).await?,
+            Step::AwaitNamespaceOwner => self.await_same_owner(state.container()).await?,
             Step::RestoreNameFiles => drop(self.name_file_mounts(&state.plan).await?),
             Step::HandOverPrivateFiles => {
                 self.hand_over_private_files(state.container(), &state.plan).await?;
@@ -224,7 +224,7 @@ impl TaskContainer {
             Step::LabelBindMounts => self.label_bind_mounts(&mut state.plan).await?,
             Step::ProvideVolumeParts => self.provide_parts(&mut state.plan).await?,
             Step::MountImages => self.mount_images(&mut state.plan).await?,
-            Step::ShareNetwork => self.share_network(&mut state.plan).await?,
+            Step::ShareNamespaces => self.share_namespaces(&mut state.plan).await?,
             Step::Create => self.create_container(&state.plan, state.networks.guard.take()).await?,
             Step::HandOverNewFolders => self.hand_over_new_folders(state.container()).await?,
             Step::DeliverJournals => self.deliver_journals(state.container_id()).await?,

@@ -117,7 +117,8 @@ impl TaskContainer {
             && !would_lose_mac_address
             && !start_failure::is_damaged(&container)
             && container.has_ingress == has_ingress(&plan)
-            && container.network_owner == self.running_network_owner().await?;
+            && self.namespace_owner_of(&container)
+                == self.running_namespace_owner().await?.as_deref();
 
         // The removal of a task copies its log, forgets it, and would go on to remove its container.
         let is_being_removed = self.node.closing_tasks.borrow().contains(predecessor)
@@ -137,10 +138,10 @@ impl TaskContainer {
         Ok(true)
     }
 
-    /// Gives the container the name of this task, unless it already has that name or its `container_name`.
+    /// Gives the container the name of this task, unless it already has that name or the one of Compose.
     pub(super) async fn rename_after_task(&self, container: &ObservedContainer, name: &str) {
         let has_name = container.settings.name == name
-            || self.task.container_name() == Some(&container.settings.name);
+            || self.task.compose_name().as_ref() == Some(&container.settings.name);
         if has_name {
             return;
         }

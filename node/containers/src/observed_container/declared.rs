@@ -1,8 +1,11 @@
-//! Reads from the engine's description of a container which volumes its image declares.
+//! Reads from the engine's description of a container what was fixed at its creation: the volumes that its image declares,
+//! and the namespaces that it shares.
 
 use std::{collections::BTreeMap, path::Path};
 
-use protocol::{image_volume::is_generated_name, swarm::DeclaredVolumes};
+use protocol::{
+    container_option::Namespace, image_volume::is_generated_name, swarm::DeclaredVolumes,
+};
 use serde_json::Value;
 
 use crate::engine::answers::{self, items, text};
@@ -34,4 +37,18 @@ fn short_mount_targets(container: &Value) -> impl Iterator<Item = &str> {
     let host = &container["HostConfig"];
     let of_binds = answers::texts(&host["Binds"]).filter_map(|bind| bind.split(':').nth(1));
     of_binds.chain(answers::keys(&host["Tmpfs"]).map(String::as_str))
+}
+
+/// Returns the namespaces that a `HostConfig` takes from other containers, each with the ID of that container.
+pub(super) fn shared_namespaces(host: &Value) -> Vec<(Namespace, String)> {
+    let modes = [
+        (Namespace::Network, "NetworkMode"),
+        (Namespace::Ipc, "IpcMode"),
+        (Namespace::Pid, "PidMode"),
+    ];
+
+    let shared = modes.into_iter().filter_map(|(namespace, field)| {
+        Some((namespace, text(&host[field]).strip_prefix("container:")?.to_owned()))
+    });
+    shared.collect()
 }

@@ -1,7 +1,7 @@
 //! Remembers with which data each service has been healthy on this node, and which containers have passed an early check.
 //!
-//! A database that initialises passes its check too soon, so only a service that has been healthy with the same data is
-//! checked early. Forgetting is safe: a new daemon waits for the checks of the engine.
+//! A database that initialises passes its check too soon, so a service with data is checked early only if it has been
+//! healthy with the same data. Forgetting is safe: a new daemon waits for the checks of the engine.
 
 use std::{
     cell::RefCell,
@@ -101,9 +101,13 @@ impl HealthHistory {
         healthy.insert((service_id.to_owned(), data.folders), data.filled);
     }
 
-    /// Whether a service has been healthy with these folders, and none of them has been emptied since. Emptied folders
-    /// are forgotten, because a failed initialisation can fill them again.
-    pub(crate) fn was_healthy(&self, service_id: &str, data: ContainerData) -> bool {
+    /// Whether a service has no writable folders, or has been healthy with these, and none of them has been emptied since.
+    /// Emptied folders are forgotten, because a failed initialisation can fill them again.
+    pub(crate) fn needs_no_initialisation(&self, service_id: &str, data: ContainerData) -> bool {
+        if data.folders.is_empty() {
+            return true;
+        }
+
         let key = (service_id.to_owned(), data.folders);
         let mut healthy = self.healthy.borrow_mut();
 
@@ -160,9 +164,14 @@ mod tests {
 
         history.record_healthy("db", data(&folder));
 
-        assert!(history.was_healthy("db", data(&folder)));
-        assert!(!history.was_healthy("other", data(&folder)));
-        assert!(!history.was_healthy("db", data(&database())));
+        assert!(history.needs_no_initialisation("db", data(&folder)));
+        assert!(!history.needs_no_initialisation("other", data(&folder)));
+        assert!(!history.needs_no_initialisation("db", data(&database())));
+    }
+
+    #[test]
+    fn service_without_folders_has_nothing_to_initialise() {
+        assert!(HealthHistory::default().needs_no_initialisation("web", ContainerData::default()));
     }
 
     #[test]
@@ -173,9 +182,9 @@ mod tests {
 
         fs::remove_file(folder.path().join("pg/rows")).unwrap();
 
-        assert!(!history.was_healthy("db", data(&folder)));
+        assert!(!history.needs_no_initialisation("db", data(&folder)));
 
         fs::write(folder.path().join("pg/rows"), "").unwrap();
-        assert!(!history.was_healthy("db", data(&folder)));
+        assert!(!history.needs_no_initialisation("db", data(&folder)));
     }
 }

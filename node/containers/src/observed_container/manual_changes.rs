@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use actors_agent::agent::traits::ExecutorError;
 use network::{ContainerSetup, GATEWAY};
-use protocol::template::Context;
 use protocol::wire::{self, task_spec::Runtime};
 use serde_json::Value;
 
@@ -57,6 +56,15 @@ impl ChangeableSettings {
         }
     }
 
+    /// Whether the container has a name that the cluster does not give it.
+    pub(crate) fn is_renamed_by_operator(&self, task: &wire::Task) -> bool {
+        // A task that takes a container over gives it its own name, which ends with its ID.
+        let is_named_by_cluster =
+            self.name.ends_with(&task.id) || task.compose_name().as_ref() == Some(&self.name);
+
+        self.is_renamed && !is_named_by_cluster
+    }
+
     /// Returns the error of a container that has left a network of its task.
     pub(crate) fn disconnection(
         &self,
@@ -78,10 +86,7 @@ impl ChangeableSettings {
         has_ingress: bool,
     ) -> String {
         let mut changes = Vec::new();
-        // A task that takes a container over gives it its own name.
-        let is_named_by_cluster = task.container_name() == Some(&self.name)
-            || Context::of_task(task, node).task_name == self.name;
-        if self.is_renamed && !is_named_by_cluster {
+        if self.is_renamed_by_operator(task) {
             changes.push(format!("renamed to {}", self.name));
         }
         if let Some((wanted, found)) = self.networks(task, has_ingress) {

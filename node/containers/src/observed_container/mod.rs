@@ -18,6 +18,7 @@ use bollard::{
 };
 use node_task_inputs::values::out_of_memory;
 use protocol::{
+    container_option::Namespace,
     defaults,
     wire::{
         self,
@@ -27,7 +28,7 @@ use protocol::{
 use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use self::declared::declared_volumes;
+use self::declared::{declared_volumes, shared_namespaces};
 use crate::{
     CALL_TIMEOUT,
     engine::answers::{items, text},
@@ -86,8 +87,8 @@ pub(crate) struct ObservedContainer {
     pub(crate) settings: ChangeableSettings,
     /// The user of its process, from its spec or its image.
     pub(crate) user: String,
-    /// The ID of the container whose network it shares.
-    pub(crate) network_owner: Option<String>,
+    /// The namespaces that it has from other containers, each with the ID of that container.
+    pub(crate) shared_namespaces: Vec<(Namespace, String)>,
 }
 
 /// What a container does.
@@ -204,7 +205,6 @@ impl ObservedContainer {
         let number =
             |name: &str| state[name].as_i64().and_then(|number| i32::try_from(number).ok());
 
-        let network_mode = text(&container["HostConfig"]["NetworkMode"]);
         let ingress = config["Labels"][INGRESS_LABEL].as_str().map(str::to_owned);
         let mut ports = port_status(&container["NetworkSettings"]["Ports"]);
         if let Some(address) = &ingress {
@@ -236,7 +236,7 @@ impl ObservedContainer {
             ports,
             settings: ChangeableSettings::new(container),
             user: text(&config["User"]).to_owned(),
-            network_owner: network_mode.strip_prefix("container:").map(str::to_owned),
+            shared_namespaces: shared_namespaces(&container["HostConfig"]),
         }
     }
 }

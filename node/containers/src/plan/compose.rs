@@ -22,7 +22,7 @@ pub(super) fn describe(
     }
 
     let labels = body.labels.get_or_insert_default();
-    labels.entry(NUMBER_LABEL.to_owned()).or_insert(number(task).to_string());
+    labels.entry(NUMBER_LABEL.to_owned()).or_insert(task.container_number().to_string());
     labels.remove(CONFIG_HASH_LABEL);
 
     // The engine refuses exposed ports in the network of another container.
@@ -38,19 +38,6 @@ pub(super) fn describe(
             exposed.push(port);
         }
     }
-}
-
-/// Returns the number of a container among its replicas. The slots of jobs begin at 0, and the tasks of global services
-/// have none.
-fn number(task: &wire::Task) -> u64 {
-    if task.job_iteration.is_some() { task.slot + 1 } else { task.slot.max(1) }
-}
-
-/// Returns the name that Compose would give the container of a replica, such as `shop-web-1`.
-pub(super) fn container_name(task: &wire::Task) -> Option<String> {
-    let prefix = task.container()?.compose_name_prefix()?;
-
-    Some(format!("{prefix}-{}", number(task)))
 }
 
 /// Tells Traefik to use the only network that the files give a container. It would otherwise pick any, also one that this

@@ -73,7 +73,7 @@ pub(super) const NODE_LABEL: &str = "com.docker.swarm.node.id";
 /// The label with the ID of the task of a container.
 pub const TASK_LABEL: &str = "com.docker.swarm.task.id";
 /// The label with the name with which a container was created.
-pub const NAME_LABEL: &str = "com.docker.swarm.task.name";
+pub(crate) const NAME_LABEL: &str = "com.docker.swarm.task.name";
 /// The label with the name of the service of a container.
 pub(super) const SERVICE_LABEL: &str = "com.docker.swarm.service.name";
 /// The label with the ID that a network has in its cluster.

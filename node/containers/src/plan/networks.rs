@@ -12,7 +12,7 @@ use network::{GATEWAY, RouterLink, TaskAddress};
 use protocol::wire::{self, network_spec::ConfigFrom};
 
 use super::{
-    NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, UnsupportedContainer, compose, flag,
+    NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, UnsupportedContainer, flag,
     gateway_use::{CLUSTER_BRIDGE_PRIORITY, GATEWAY_PRIORITY, GatewayUse, is_open},
     list, map,
     overlays::{gateway_request, has_router, router_request},
@@ -122,7 +122,7 @@ pub(crate) fn container_networks(
             name.to_owned()
         } else if network.is_of_engine() {
             let mut names = aliases(task, attachment);
-            names.extend(compose::container_name(task));
+            names.extend(task.replica_name());
             endpoint.aliases = list(names);
             networks.external.insert(name.clone());
             name.clone()

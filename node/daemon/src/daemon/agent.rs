@@ -33,6 +33,7 @@ use node_ingress as ingress;
 use node_ingress::Ingress;
 use node_os::{background::supervise, thread::ActorThread};
 use node_shim::Ulimit;
+use node_transport::remote::PersistentRemotes;
 use node_transport::{
     identity::{NodeUpdated, Renew, Renewer, RenewerDependencies, UpdateRoots},
     remote::{DedicatedThread, NodeUpdateHandler, Removal, SelectorConfig, WeightedSelector},
@@ -83,8 +84,10 @@ pub(super) async fn start_agent(
     let (proxy_thread, (ingress, network)) = start_ingress(node, &node_id, open_files.hard).await?;
     let processes = process_config(node, &payload_folder, open_files, ingress)?;
     let containers = container_config(node, &node_id, payload_folder)?;
+    let meter = vitals_meter(node);
     let backups = backup_folders(node)?;
     let logs = kept_logs(node);
+    let tight_disks = meter.tight_disks.clone();
     let kind = configuration.executor;
     let proxy = node.sources.proxy.clone();
     let database = SledDatabase::open(&worker)?;
@@ -99,7 +102,6 @@ pub(super) async fn start_agent(
     let (environment, registry) = (context.environment.clone(), context.registry.clone());
     let (agent_lost, is_registered) = (on_lost(context), node.links.is_registered.clone());
     let needs_new_private_key = node.needs_new_private_key.clone();
-    let meter = vitals_meter(node);
 
     let started = ActorThread::start("agent", async move || {
         let tree = Tree::root("agent", tree::AGENT, registry.clone(), agent_lost);
@@ -108,13 +110,12 @@ pub(super) async fn start_agent(
         supervise(&tree, "key-replacer", move || {
             replace_key(needs_new_private_key.clone(), own.clone())
         });
-        let known = remotes.clone();
-        supervise(&tree, "remotes-writer", move || known.clone().repeat_failed_writes());
+        keep_writing(&tree, remotes.clone());
 
         let listener = RenewerNotifier {
             renewer: renewer.clone(),
             node_id: node_id.clone(),
-            state: folder,
+            state: folder.clone(),
             removal: removal.clone(),
             fatal_errors: last_words,
             is_registered,
@@ -131,7 +132,7 @@ pub(super) async fn start_agent(
             listener: Rc::new(listener),
         };
 
-        let storage = StorageParts { cluster, backups, logs };
+        let storage = StorageParts { cluster, backups, logs, state_folder: folder, tight_disks };
         let (executor, facilities) =
             node_executor(&tree, kind, processes, containers, storage, network, proxy);
         let dependencies = agent::AgentDependencies {
@@ -146,6 +147,10 @@ pub(super) async fn start_agent(
     });
     let (thread, handles) = started.await.context("cannot start agent thread")?;
     Ok((vec![proxy_thread, thread], handles))
+}
+
+fn keep_writing(tree: &Tree, remotes: PersistentRemotes) {
+    supervise(tree, "remotes-writer", move || remotes.clone().repeat_failed_writes());
 }
 
 fn vitals_meter(node: &NodeContext) -> VitalsMeter {

@@ -6,14 +6,21 @@ use actors_agent::agent::traits::{NodeFacilities, ProxyChannels};
 use actors_runtime::supervision::Tree;
 use network::NodeNetwork;
 use node_containers::DockerExecutor;
-use node_executor::{ClusterVolumes, KeptLogs, NodeExecutor, NodeVolumes, ProcessExecutor, docker};
+use node_executor::{
+    ClusterVolumes, KeptLogs, NodeExecutor, NodeVolumes, ProcessExecutor, WatchedFolders, docker,
+};
 use node_restic::Programs;
+use protocol::swarm::TightDisk;
+use tokio::sync::watch;
 
 /// What a node stores beside its tasks.
 pub(super) struct StorageParts {
     pub(super) cluster: ClusterVolumes,
     pub(super) backups: BackupFolders,
     pub(super) logs: KeptLogs,
+    pub(super) state_folder: PathBuf,
+    /// Gets the figures of the disks that have little space left.
+    pub(super) tight_disks: watch::Sender<Vec<TightDisk>>,
 }
 
 pub(super) struct BackupFolders {
@@ -38,9 +45,14 @@ pub(super) fn node_executor(
     let containers = DockerExecutor::with_network(containers, Some(network.clone()));
     containers.supervise(tree);
     let engine = containers.obstacle();
-    let disks = node_executor::watch_disks(tree, containers.folders(), volume_folder);
 
-    let StorageParts { cluster, backups, logs } = storage;
+    let StorageParts { cluster, backups, logs, state_folder, tight_disks } = storage;
+    let folders = WatchedFolders {
+        state: state_folder,
+        engine: containers.folders(),
+        volumes: volume_folder,
+    };
+    let disks = node_executor::watch_disks(tree, folders, tight_disks);
     logs.supervise(tree);
     let volumes = NodeVolumes::new(kind, cluster, &processes, &containers, backups.mirrors);
     let volumes = Rc::new(volumes.with_restic(Programs::new(&backups.restic)));

@@ -59,3 +59,22 @@ fn member_is_unready_as_soon_as_its_task_is_told_to_stop() {
     task.set_desired_state(TaskState::Shutdown);
     assert_eq!(MemberState::of([&task], 1), Unready);
 }
+
+#[test]
+fn member_awaits_the_ports_of_all_fellows_but_not_that_of_the_leader() {
+    let fellows = [[2181, 2888, 3888].into(), [2181, 3888].into()];
+
+    assert_eq!(super::awaited_ports(&fellows, &[].into()), [2181, 3888]);
+}
+
+#[test]
+fn member_awaits_no_port_that_its_earlier_tasks_lacked() {
+    let fellows = [[3306, 4567].into(), [3306, 4567].into()];
+
+    assert_eq!(super::awaited_ports(&fellows, &[4567].into()), [4567]);
+}
+
+#[test]
+fn member_awaits_no_port_while_no_fellow_listens() {
+    assert!(super::awaited_ports(&[[].into()], &[2181].into()).is_empty());
+}

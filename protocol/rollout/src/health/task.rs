@@ -47,7 +47,7 @@ pub enum ObstacleKind {
     Preparation,
     /// It has not passed its first health check.
     HealthCheck,
-    /// It has routes, and has not opened any port yet.
+    /// It has not opened any port for its routes yet, or not all ports of its group.
     NoListener,
     /// It has had its start, and a route does not reach it.
     Route,

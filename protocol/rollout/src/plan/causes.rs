@@ -20,7 +20,9 @@ pub fn describe_cause(cause: ReplaceCause) -> &'static str {
         ReplaceCause::RestartedDependency => "a dependency with `restart: true` gets new tasks",
         ReplaceCause::StoppedForHooks => "it stops before its pre_start hooks change its data",
         ReplaceCause::DueHook => "its service is about to start",
-        ReplaceCause::ReplacedNetworkOwner => "the service whose network it shares gets new tasks",
+        ReplaceCause::ReplacedNetworkOwner => {
+            "the service whose network or namespace it shares gets new tasks"
+        }
     }
 }
 

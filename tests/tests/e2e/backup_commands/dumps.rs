@@ -44,11 +44,11 @@ impl Scene<'_> {
     }
 
     fn changed_dump_reaches_the_service_and_replaces_no_task(&self) {
-        let tasks = self.run("swarmctl -p shop ps -q");
+        let tasks = self.run("swarmctl -p shop ps --format {{.TaskID}}");
         self.deploy("shop", &dump("true secret-word"));
 
         assert_has(&self.run("swarmctl service inspect shop_db --format json"), "secret-word");
-        assert_eq!(self.run("swarmctl -p shop ps -q"), tasks);
+        assert_eq!(self.run("swarmctl -p shop ps --format {{.TaskID}}"), tasks);
     }
 
     fn empty_dump_is_a_failure(&self) {

@@ -82,13 +82,13 @@ impl Scene<'_> {
 
     fn restore_from_another_project_leaves_that_alone(&self) {
         self.deploy("staging", "");
-        let tasks = self.run("swarmctl -p shop ps -q");
+        let tasks = self.run("swarmctl -p shop ps --format {{.TaskID}}");
 
         self.run("swarmctl -p staging restore --from shop --yes");
 
         assert_eq!(self.row("staging"), "second");
         assert_eq!(self.row("shop"), "unsaved");
-        assert_eq!(self.run("swarmctl -p shop ps -q"), tasks);
+        assert_eq!(self.run("swarmctl -p shop ps --format {{.TaskID}}"), tasks);
     }
 
     fn restore_at_a_printed_time_sets_the_present_files_aside(&self, first_time: &str) {

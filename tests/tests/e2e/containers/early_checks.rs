@@ -35,3 +35,16 @@ fn service_is_checked_early_only_with_the_data_that_it_was_healthy_with() {
         machine.try_run("up --force-recreate --wait-timeout 12").expect_err("it waits an hour");
     assert_has(&error, "timed out");
 }
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn service_without_data_is_checked_early_at_its_first_start() {
+    let machine = Machine::start();
+    machine.write_services(
+        "web: {<<: *quick, command: sleep 1000, healthcheck: {test: 'exit 0', interval: 1h}}",
+    );
+
+    machine.run("up --wait-timeout 60");
+
+    assert_eq!(machine.run("ps --format {{.Health}}").trim(), "healthy");
+}

@@ -24,6 +24,7 @@ mod project_containers;
 mod project_data;
 mod project_disks;
 mod project_folders;
+mod project_groups;
 mod project_harms;
 mod project_health;
 mod project_journals;
@@ -41,6 +42,7 @@ mod project_restores;
 mod project_rollbacks;
 mod project_routes;
 mod project_runs;
+mod project_scripts;
 mod project_sources;
 mod project_start_places;
 mod project_starts;
@@ -55,6 +57,8 @@ mod specs;
 mod survival;
 mod usage;
 mod volume_data;
+
+use std::collections::BTreeSet;
 
 use serde_json::Value;
 
@@ -100,7 +104,7 @@ fn create(manager: &Daemon, flags: &str, words: &[&str]) {
 }
 
 /// Waits until exactly `count` containers run for a service, one for each running task, and returns
-/// their names.
+/// them as [`Engine::running`] does.
 #[track_caller]
 pub(crate) fn await_containers(
     manager: &Daemon,
@@ -111,14 +115,13 @@ pub(crate) fn await_containers(
     let names = eventually(&format!("{service}: {count} containers"), || {
         let tasks = fleet::tasks(manager, service)?;
         let running = tasks.iter().filter(|task| task["status"]["state"] == "RUNNING");
-        let mut expected: Vec<_> = running.map(container_name).collect();
-        expected.sort();
+        let expected: Vec<_> = running.map(lasting_name).collect();
         if expected.len() != count {
             return Err(summary(&tasks) + &manager.log());
         }
 
         let found = engine.running(service)?;
-        if found == expected {
+        if BTreeSet::from_iter(&found) == BTreeSet::from_iter(&expected) {
             Ok(found)
         } else {
             let said = summary(&tasks) + &manager.log();
@@ -138,7 +141,19 @@ fn await_stopped(engine: &Engine, service: &str) {
     });
 }
 
-/// The name that the container of a task must have.
+/// Returns the name of a task's container, or its short ID in a project, where the name passes to the next container.
+fn lasting_name(task: &Value) -> String {
+    let container = &task["status"]["container"];
+    let has_passing_name =
+        container["name"].as_str().is_some_and(|name| name.contains('-') && !name.contains('.'));
+
+    match container["container_id"].as_str() {
+        Some(id) if has_passing_name => id.chars().take(12).collect(),
+        Some(_) | None => container_name(task),
+    }
+}
+
+/// The name with which the container of a task is created.
 fn container_name(task: &Value) -> String {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let service = text(&task["service_annotations"]["name"]);

@@ -42,7 +42,7 @@ fn mistyped_tag_and_its_correction_keep_the_task(machine: &Machine) {
     let correct = "web: {<<: *quick, command: sleep 1000}";
     machine.write_services(correct);
     machine.run("up --leave-data web");
-    let container = machine.container("web");
+    let container = machine.present_run("web");
 
     machine.write_services("web: {<<: *quick, command: sleep 1000, image: 'localhost:1/a:typo'}");
     let error = machine.try_run("up").expect_err("no such image");
@@ -51,7 +51,7 @@ fn mistyped_tag_and_its_correction_keep_the_task(machine: &Machine) {
     machine.write_services(correct);
     machine.run("up");
 
-    assert_eq!(machine.container("web"), container);
+    assert_eq!(machine.present_run("web"), container);
 }
 
 fn ended_replica_replaces_only_itself(machine: &Machine) {

@@ -167,6 +167,10 @@ fn stray_commands_of_compose_delete_no_data_and_add_no_unnoticed_writer() {
         let container = machine.container("db");
 
         stray("up --detach");
+        assert_eq!(writers(), 1, "the name of Compose's container is taken");
+
+        // With this flag, Compose names its container `shop_db_1`.
+        stray("--compatibility up --detach");
         assert_eq!(writers(), expected_writers);
         if expected_writers > 1 {
             assert_has(

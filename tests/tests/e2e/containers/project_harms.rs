@@ -26,12 +26,13 @@ fn start_with_database() -> Machine {
 /// Runs a command that must stop, and checks that `db` has kept its container. Returns the refusal.
 #[track_caller]
 fn refusal(machine: &Machine, line: &str) -> String {
-    let before = machine.container("db");
+    let before = machine.present_run("db");
 
     let refusal = machine.try_run(line).expect_err("it would do harm");
 
     assert_has(&refusal, "nothing was changed");
-    assert_eq!(machine.engine.running("shop_db"), Ok(vec![before]));
+    assert_eq!(machine.engine.running("shop_db").map(|containers| containers.len()), Ok(1));
+    assert_eq!(machine.present_run("db"), before);
     refusal
 }
 

@@ -101,7 +101,7 @@ fn stop_by_the_cluster_is_shown_with_its_reason() {
          stop_signal: SIGTERM, stop_grace_period: 10m}}"
     ));
     machine.run("up");
-    let task_id = machine.run("ps --quiet web");
+    let task_id = machine.run("ps --format {{.TaskID}} web");
 
     machine.shell("web", "echo >/ill");
 

@@ -229,8 +229,9 @@ fn key_of_one_project_neither_sees_nor_changes_another() {
     let machine = two_clients();
     write_whole_shop(&machine, "shop.test");
     as_ci(&machine, "up");
-    let foreign_state =
-        || machine.run("service inspect zebra_db --format json") + &machine.run("-p zebra ps -q");
+    let foreign_state = || {
+        machine.run("service inspect zebra_db --format json") + &machine.run("stack ps zebra -q")
+    };
     let before = foreign_state();
 
     own_project_works(&machine);
@@ -275,8 +276,8 @@ fn own_project_works(machine: &Machine) {
 
 /// Returns the listings that fail, or that show the other project.
 fn faults_of_listings(machine: &Machine) -> Vec<String> {
-    let ids =
-        machine.run("service inspect zebra_db --format {{.ID}}") + &machine.run("-p zebra ps -q");
+    let ids = machine.run("service inspect zebra_db --format {{.ID}}")
+        + &machine.run("stack ps zebra -q");
     let shows_foreign =
         |output: &str| ids.lines().chain([FOREIGN]).any(|word| output.contains(word));
     let mut faults = Vec::new();
@@ -294,7 +295,7 @@ fn faults_of_listings(machine: &Machine) -> Vec<String> {
 
 /// Returns the commands for the other project that succeed, or whose error reveals a name.
 fn faults_of_foreign_commands(machine: &Machine) -> Vec<String> {
-    let task_id = machine.run("-p zebra ps -q");
+    let task_id = machine.run("stack ps zebra -q");
     let service_id = machine.run("service inspect zebra_db --format {{.ID}}");
     let by_id = [
         "task exec TASK true",

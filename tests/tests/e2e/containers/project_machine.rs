@@ -95,7 +95,14 @@ impl Machine {
         self.write("compose.yml", &format!("{{name: shop, x-quick: &quick {quick}, volumes: {{data: }}, services: {{{services}}}}}"));
     }
 
-    /// Returns the name of the running container of a service.
+    /// Returns a text that changes whenever the container of a service is replaced or started again.
+    #[track_caller]
+    pub(crate) fn present_run(&self, service: &str) -> String {
+        let container = self.engine.inspect(&self.container(service));
+        format!("{} {}", container["Id"], container["State"]["StartedAt"])
+    }
+
+    /// Returns the name or the ID of the running container of a service.
     #[track_caller]
     pub(crate) fn container(&self, service: &str) -> String {
         let name = format!("shop_{service}");

@@ -161,10 +161,10 @@ fn group_is_suggested_and_replaces_no_task() {
     };
     write_members("");
     assert_has(&machine.run("up"), "shop_m1, shop_m2 look like one clustered program");
-    let container = machine.container("m2");
+    let container = machine.present_run("m2");
 
     write_members("x-swarm: {group: m}");
 
     assert_has(&machine.run("up"), "swarmctl volume move shop_m2_d");
-    assert_eq!(machine.container("m2"), container);
+    assert_eq!(machine.present_run("m2"), container);
 }

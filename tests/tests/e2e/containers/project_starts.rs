@@ -201,7 +201,7 @@ fn image_that_the_node_is_refused_stops_a_release_before_its_first_change() {
     registry.release();
     machine.write_services(&format!("db: {{{SERVER}}}"));
     machine.run("up --detach");
-    let database = machine.container("db");
+    let database = machine.present_run("db");
 
     let image = format!("{}/app:1", registry.address);
     machine.write_services(&format!(
@@ -221,7 +221,7 @@ fn image_that_the_node_is_refused_stops_a_release_before_its_first_change() {
     let error = machine.try_run("-f compose.yml -f plain.yml up").expect_err("a plain 404");
     assert_has(&error, "nothing was deployed");
 
-    assert_eq!(machine.container("db"), database);
+    assert_eq!(machine.present_run("db"), database);
     assert_eq!(machine.run("service ls --quiet").lines().count(), 1);
 
     let logins = format!(r#"{{"auths": {{"{}": {{"auth": "{LOGIN}"}}}}}}"#, registry.address);

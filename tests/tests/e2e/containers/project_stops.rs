@@ -52,10 +52,14 @@ fn container_with_data_stays_stopped_until_someone_starts_it() {
     assert_eq!(machine.run("ps --services --status exited").trim(), "web");
     assert_has(&machine.try_run("cluster status").unwrap_or_else(|text| text), "shop_web");
 
-    let task = machine.run("ps --quiet");
+    let task = machine.run("ps --format {{.TaskID}}");
     machine.write("pass", "secret");
     machine.run("cluster backup --volumes --stop --require-complete --passphrase-file pass saved");
-    assert_eq!(machine.run("ps --quiet"), task, "a backup must not start the container");
+    assert_eq!(
+        machine.run("ps --format {{.TaskID}}"),
+        task,
+        "a backup must not start the container"
+    );
 
     machine.engine.docker(&format!("start {container}"));
     await_runs(&machine, 8080, 2);
@@ -87,10 +91,10 @@ fn reboot_starts_a_stopped_container_only_under_restart_always() {
     machine.run("up");
 
     // The typed service reaches the running task.
-    let first_container = machine.container("db");
+    let first_container = machine.present_run("db");
     write_services(&machine, "unless-stopped");
     machine.run("up");
-    assert_eq!(machine.container("db"), first_container);
+    assert_eq!(machine.present_run("db"), first_container);
 
     stop_through_docker(&machine, "web");
     stop_through_docker(&machine, "db");

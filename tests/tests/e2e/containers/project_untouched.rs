@@ -9,11 +9,11 @@ fn plain_commands_leave_the_service_of_an_inactive_profile_alone() {
     let machine = Machine::start();
     machine.write_services("web: {<<: *quick}, debug: {<<: *quick, profiles: [tools]}");
     machine.run("--profile tools up -d");
-    let container = machine.container("debug");
+    let container = machine.present_run("debug");
 
     machine.run("stop");
     assert_has(&machine.run("down"), "Keeping the services of other profiles: shop_debug");
-    assert_eq!(machine.container("debug"), container);
+    assert_eq!(machine.present_run("debug"), container);
 
     machine.run("-p shop down");
     assert_eq!(machine.run("service ls -q"), "");

@@ -20,7 +20,7 @@ fn viewer_reads_that_a_hook_has_failed_but_not_its_output() {
 
     // Once the container is ready, only the record of its restarts has the error.
     let task_id = eventually("a container that is ready after its crash", || {
-        let task_id = machine.try_run("ps --quiet web")?.trim().to_owned();
+        let task_id = machine.try_run("ps --format {{.TaskID}} web")?.trim().to_owned();
         let task = machine.try_run(&format!("task inspect {task_id} --format json"))?;
         let has_output = task.contains(&format!("password {PASSWORD}"));
         if has_output && task.contains("RUNNING") && !task.contains("STARTING") {

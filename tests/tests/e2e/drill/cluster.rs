@@ -147,11 +147,9 @@ impl Cluster {
     pub(super) fn servers(&self) -> Vec<Server> {
         let mut servers = Vec::new();
         for (host, engine) in self.hosts.engines.iter().enumerate() {
-            for name in engine.docker("ps --format {{.Names}}").lines() {
-                // The name of a container is `SERVICE.SLOT.TASK`.
-                let service = name.split('.').next().unwrap_or_default();
-                if DATABASE_SERVICES.contains(&service) {
-                    servers.push(Server { host, service: service.into(), container: name.into() });
+            for service in DATABASE_SERVICES {
+                for container in engine.running(service).expect("the engine answers") {
+                    servers.push(Server { host, service: service.into(), container });
                 }
             }
         }
@@ -185,8 +183,15 @@ impl Cluster {
 
         let listing = self.query("task ls --format json");
         let tasks: Vec<Value> = serde_json::from_str(&listing).unwrap_or_default();
-        let task_id = server.container.rsplit('.').next().unwrap_or_default();
-        let task = tasks.iter().find(|task| task["id"] == task_id).unwrap_or(&Value::Null);
+        let has_container = |task: &&Value| {
+            let id = task["status"]["container"]["container_id"].as_str().unwrap_or_default();
+            id.starts_with(&server.container)
+        };
+        let newest = tasks
+            .iter()
+            .filter(has_container)
+            .max_by_key(|task| task["meta"]["created_at"].as_str());
+        let task = newest.unwrap_or(&Value::Null);
         if task["desired_state"] == "RUNNING" && task["status"]["state"] == "RUNNING" {
             Ok(server.clone())
         } else {

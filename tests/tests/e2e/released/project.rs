@@ -97,7 +97,7 @@ fn check_project_commands(manager: &Daemon, engine: &Engine) {
 /// Checks that the project `shop`, which a release has deployed, stops and goes down.
 pub(super) fn check_stop_and_down(manager: &Daemon, engine: &Engine) {
     manager.swarmctl("-p shop stop");
-    assert_eq!(engine.docker("ps --quiet --filter name=shop_"), "");
+    assert_eq!(engine.docker("ps --quiet --filter label=com.docker.stack.namespace=shop"), "");
 
     manager.swarmctl("-p shop down --remove-orphans");
     let services = manager.swarmctl("service ls");

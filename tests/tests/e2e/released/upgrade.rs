@@ -63,6 +63,7 @@ fn upgrade_from_the_last_release_leaves_a_running_project_alone() {
     check_new_task_and_its_restart(&site, 2);
     upgrade(&mut site, 2);
 
+    await_name_of_compose(&site);
     start_stopped_service(&site);
     deploy_without_changes(&site);
     assert_eq!(requests.end(), Vec::<String>::new(), "requests have failed");
@@ -84,7 +85,7 @@ impl Observation {
         let mut containers = BTreeMap::new();
         for engine in &site.engines {
             let ids = engine.docker("ps --all --quiet");
-            let format = "{{.Name}},{{.State.Status}},{{.State.StartedAt}}";
+            let format = "{{.State.Status}},{{.State.StartedAt}}";
             let states = engine.docker(&format!("inspect --format {format} {ids}"));
             for (id, state) in ids.lines().zip(states.lines()) {
                 containers.insert(id.to_owned(), state.to_owned());
@@ -178,6 +179,14 @@ fn check_files(site: &Site) {
     for (service, folder) in DATA_FOLDERS {
         exec(site, service, &format!("stat {folder}/written"));
     }
+}
+
+/// The upgraded daemon renames the container that the last release has started.
+fn await_name_of_compose(site: &Site) {
+    eventually("a container named shop-db-1", || {
+        let has_it = site.engines.iter().any(|engine| engine.try_docker("top shop-db-1").is_ok());
+        require(has_it, String::new())
+    });
 }
 
 fn start_stopped_service(site: &Site) {

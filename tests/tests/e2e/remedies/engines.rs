@@ -22,7 +22,7 @@ fn database_is_the_only_writer_once_the_outside_container_is_stopped() {
     assert_has(&text, TROUBLE);
     run_on(home, &printed(&text, "docker stop"));
 
-    let writers = home.engine.docker("ps --filter volume=shop_data --format {{.Names}}");
+    let writers = home.engine.docker("ps --filter volume=shop_data --quiet");
     assert_eq!(writers, home.container("db"));
     assert!(!operator.run("service explain shop_db").contains(TROUBLE));
 }

@@ -31,6 +31,8 @@ pub(super) fn needed_extension(task: &TaskSpec) -> Option<String> {
         "the images of the cluster"
     } else if task.instructions().network_owner().is_some() {
         "sharing the network of another service"
+    } else if task.instructions().namespace_owner().is_some() {
+        "sharing a namespace of another service"
     } else if task.binding_mounts().any(|mount| mount.project_part().is_some()) {
         "mounting a part of a project's folder"
     } else if container.is_some_and(has_hooks) {

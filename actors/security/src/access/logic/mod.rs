@@ -134,10 +134,17 @@ pub enum AccessDenied {
     Early(NodeId),
     /// The certificate expired too long ago to be renewed.
     #[error(
-        "Permission denied: the certificate of node {0} expired more than a year ago: the node has \
-         to join again, with a token"
+        "Permission denied: the clock of this manager says {}, more than a year after the certificate \
+         of node {node_id} expired: if that date is wrong, correct the clock; otherwise the node has \
+         to join again, with a token",
+        protocol::workload::utc(*now_seconds)
     )]
-    Ended(NodeId),
+    Ended {
+        /// The node with the certificate.
+        node_id: NodeId,
+        /// The time of the manager, which is the more likely cause.
+        now_seconds: i64,
+    },
     /// The store has no operator with the key of the caller.
     #[error(
         "Permission denied: this cluster has no operator with this key: it was removed, or belongs to \
@@ -326,7 +333,7 @@ fn invalid(
     }
     let ends_seconds = certificate.window.not_after_seconds;
     if cluster.now.seconds > ends_seconds.saturating_add(RENEWABLE_SECONDS) {
-        return Err(AccessDenied::Ended(id.clone()));
+        return Err(AccessDenied::Ended { node_id: id.clone(), now_seconds: cluster.now.seconds });
     }
     let is_own_call = forwarded(call, certificate, cluster.own).is_none();
     if is_own_call && is_of_raft(call.rpc) && is_manager(certificate.subject, cluster.view) {

@@ -246,7 +246,7 @@ fn word(judged: &Result<Caller, AccessDenied>) -> &'static str {
         Err(AccessDenied::ForwardedOrganization(_)) => "named organization",
         Err(AccessDenied::Expired(_)) => "expired",
         Err(AccessDenied::Early(_)) => "early",
-        Err(AccessDenied::Ended(_)) => "ended",
+        Err(AccessDenied::Ended { .. }) => "ended",
         Ok(Caller::Operator { .. }) => "operator",
         Err(AccessDenied::UnknownOperator) => "unknown operator",
         Err(AccessDenied::OperatorRole { .. }) => "too low",
@@ -364,7 +364,8 @@ fn denied_calls_have_the_texts_of_swarmkit() {
             "the certificate of node w is not valid yet: it is good for its renewal and nothing else; \
              check the clocks of that node and of the managers"),
         ("Dispatcher/Session", "expired long ago", DENIED,
-            "the certificate of node w expired more than a year ago: the node has to join again, \
+            "the clock of this manager says 2001-09-09T01:46:40Z, more than a year after the certificate of node w \
+             expired: if that date is wrong, correct the clock; otherwise the node has to join again, \
              with a token"),
     ];
     for (method, caller, before, text) in rows {

@@ -8,6 +8,7 @@ use std::{
 
 use actors_placement::{
     bindings::{copies, hook_volumes, image_volumes},
+    group::awaited_ports,
     kept_container::job_predecessor,
     lasting,
     linked_sources::linked_sources,
@@ -199,6 +200,7 @@ struct TaskAdditions {
     provenance: Option<Box<TaskProvenance>>,
     linked_sources: BTreeMap<String, String>,
     job_predecessor: Option<TaskId>,
+    awaited_ports: Vec<u32>,
 }
 
 impl TaskAdditions {
@@ -216,6 +218,9 @@ impl TaskAdditions {
             additions.provenance = provenance(view, task).map(Box::new);
             additions.linked_sources = linked_sources(view, task);
             additions.compose_settings = service.spec.compose_settings();
+        }
+        if task.status.state < TaskState::RUNNING {
+            additions.awaited_ports = awaited_ports(view, task);
         }
         if let Some(settings) = &mut additions.compose_settings {
             settings.hook_volumes = hook_volumes::of_hook(view, service);
@@ -301,6 +306,7 @@ fn update(view: &View, task: &Task, additions: Option<&TaskAdditions>) -> wire::
         provenance,
         linked_sources,
         job_predecessor,
+        awaited_ports,
     } = additions.cloned().unwrap_or_default();
     let mut assigned = wire::Task {
         copy_checks: copies::checks(view, task),
@@ -309,6 +315,7 @@ fn update(view: &View, task: &Task, additions: Option<&TaskAdditions>) -> wire::
         provenance,
         linked_sources,
         job_predecessor_id: job_predecessor.map(|id| id.to_string()).unwrap_or_default(),
+        awaited_ports,
         ..task.into()
     };
     if let Some(settings) = compose_settings {

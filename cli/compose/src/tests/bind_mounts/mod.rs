@@ -364,7 +364,11 @@ fn link_in_a_place_of_an_earlier_release_causes_a_warning_and_no_new_task() {
 #[test]
 fn service_that_cannot_get_its_mounts_is_refused() {
     for (keys, from, expected) in [
-        ("volumes: [{type: bind, source: absent, target: /a}]", LAPTOP, "does not exist"),
+        (
+            "volumes: [{type: bind, source: absent, target: /a, bind: {create_host_path: false}}]",
+            LAPTOP,
+            "does not exist",
+        ),
         ("volumes: [/srv:/a], devices: [/dev/fuse]", LAPTOP, "no active node"),
         ("volumes: [/srv:/a], devices: [/dev/fuse]", N1, "node n1"),
     ] {

@@ -1,7 +1,7 @@
 //! The flags that keep `up` attached.
 
 use clap::Args;
-use compose::{Diagnostic, Project};
+use compose::{Diagnostic, Project, StackService};
 
 /// The flags of `up` that keep it attached.
 #[derive(Args, Clone, Default)]
@@ -22,6 +22,9 @@ pub(crate) struct AttachFlags {
     /// Like --attach for the named services and their dependencies
     #[arg(long, conflicts_with = "attach")]
     pub(super) attach_dependencies: bool,
+    /// The services of `--no-attach`.
+    #[arg(skip)]
+    pub(crate) hidden: Vec<String>,
 }
 
 /// Which exit of a container stops the services.
@@ -44,7 +47,10 @@ impl AbortRule {
 
 impl AttachFlags {
     pub(crate) fn is_set(&self) -> bool {
-        self.abort_rule() != AbortRule::Never || !self.attach.is_empty() || self.attach_dependencies
+        let selects_output =
+            !self.attach.is_empty() || !self.hidden.is_empty() || self.attach_dependencies;
+
+        self.abort_rule() != AbortRule::Never || selects_output
     }
 
     pub(super) fn abort_rule(&self) -> AbortRule {
@@ -55,6 +61,19 @@ impl AttachFlags {
         } else {
             AbortRule::Never
         }
+    }
+
+    /// Whether the output of a service is shown. `named` are the services of the command line.
+    pub(super) fn shows(&self, service: &StackService, named: &[String]) -> bool {
+        if self.hidden.contains(&service.key) {
+            return false;
+        }
+        if !self.attach.is_empty() {
+            return self.attach.contains(&service.key);
+        }
+
+        let is_only_dependency = !named.is_empty() && !named.contains(&service.key);
+        service.is_attached && (self.attach_dependencies || !is_only_dependency)
     }
 
     /// Fails if a flag names an unknown service.

@@ -90,14 +90,9 @@ impl Attachment {
 
         // A scheduled job runs at its own times, so the command does not wait for it.
         let deployed = names_where(&|service| !service.spec.has_schedule());
-        let shown = if !flags.attach.is_empty() {
-            flags.attach.iter().map(name_of).collect::<Result<_, _>>()?
-        } else if flags.attach_dependencies || named.is_empty() {
-            deployed.clone()
-        } else {
-            // The dependencies of the named services are deployed too, but their output is not shown.
-            names_where(&|service| named.contains(&service.key))
-        };
+        let check_started = |key| name_of(key).map(drop);
+        flags.attach.iter().try_for_each(check_started)?;
+        let shown = names_where(&|service| flags.shows(service, named));
 
         let earlier_tasks = project.tasks().await?;
         Ok(Self {

@@ -188,6 +188,7 @@ fn deploy_options(flags: &Preparation, files: &ProjectFiles) -> DeployOptions {
     DeployOptions {
         manner,
         builds: if flags.build { BuildPolicy::All } else { BuildPolicy::Missing },
+        is_build_requested: flags.build,
         pull: flags.pull.map(Into::into),
         is_named: files.has_project_name(),
         is_for_run: true,

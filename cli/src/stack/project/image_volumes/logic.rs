@@ -26,13 +26,17 @@ pub(super) struct DeployedService {
 #[derive(Clone, Default)]
 pub(super) struct TaskPlace {
     pub(super) task_id: String,
-    pub(super) slot: u64,
+    /// Its name can pass to the next container.
+    pub(super) container_id: String,
     pub(super) node_id: String,
 }
 
 impl TaskPlace {
     fn of(task: &Task) -> Self {
-        Self { task_id: task.id.clone(), slot: task.slot, node_id: task.node_id.clone() }
+        let container = task.status.as_ref().and_then(|status| status.container());
+        let container_id = container.map(|found| found.container_id.clone()).unwrap_or_default();
+
+        Self { task_id: task.id.clone(), container_id, node_id: task.node_id.clone() }
     }
 }
 
@@ -95,14 +99,14 @@ impl DeployedService {
             return Vec::new();
         }
 
-        let TaskPlace { task_id, slot, node_id } = place;
+        let TaskPlace { container_id, node_id, .. } = place;
         let name = self.spec.name();
         let describe = |path| {
             let statement =
                 format!("the data of {path} is in an anonymous volume, which no new task gets");
             let remedy = format!(
                 "save it on node {node_id} with {}, which `swarmctl volume import` reads",
-                remedy::docker_save_folder(format!("{name}.{slot}.{task_id}"), path)
+                remedy::docker_save_folder(format!("{container_id:.12}"), path)
             );
             FindingCode::DataAtRisk.of_service(name, statement).with_remedy(remedy)
         };
@@ -185,9 +189,14 @@ pub(super) fn describe(spec: &ServiceSpec, paths: &[String]) -> Vec<Finding> {
         return Vec::new();
     }
 
+    let own_paths = unmounted(spec, paths);
+    let mounts_volumes =
+        spec.task.as_ref().is_some_and(|task| task.binding_mounts().next().is_some());
+    let has_other_data = mounts_volumes || own_paths.len() > 1;
+
     let mut findings = Vec::new();
-    for path in unmounted(spec, paths) {
-        let effect = effect_on_service(spec);
+    for path in own_paths {
+        let effect = effect_on_service(spec, has_other_data);
         let statement = format!("{path} is a volume of its image, {effect}");
         findings.push(FindingCode::ImageVolume.of_service(name, statement));
 
@@ -210,7 +219,7 @@ pub(super) fn describe(spec: &ServiceSpec, paths: &[String]) -> Vec<Finding> {
 }
 
 /// Says what a volume of its image means for a service, as the end of a sentence about the volume.
-fn effect_on_service(spec: &ServiceSpec) -> &'static str {
+fn effect_on_service(spec: &ServiceSpec, has_other_data: bool) -> &'static str {
     if !keeps_volumes(spec) {
         "and is empty in each new task"
     } else if spec.replicas().is_none() {
@@ -219,6 +228,9 @@ fn effect_on_service(spec: &ServiceSpec) -> &'static str {
         "and is empty on another node: several replicas are bound only by `sticky: require` under x-swarm"
     } else if sticky(spec) == Sticky::Prefer {
         "and stays behind if its node cannot run the task"
+    } else if has_other_data {
+        // `sticky: prefer` would apply to all data of the service.
+        "and stays on the node of the service, with its other data"
     } else {
         "and binds the service to its node; `sticky: prefer` under x-swarm lets the service start \
          on another node with an empty volume"

@@ -51,7 +51,7 @@ fn with_volume_at(target: &str) -> ServiceSpec {
 
 fn running(spec: ServiceSpec) -> DeployedService {
     let anonymous_paths = if spec.has_start_first_order() { vec![PATH.into()] } else { Vec::new() };
-    let place = TaskPlace { slot: 1, ..Default::default() };
+    let place = TaskPlace { container_id: "0123456789abcdef".into(), ..Default::default() };
     let running_task = Some(place.clone());
     let report =
         TaskReport { paths: vec![PATH.into()], anonymous_paths, place, ..Default::default() };
@@ -87,7 +87,7 @@ fn anonymous_volume_is_named_before_its_task_is_replaced() {
     let mut of_project = start_first(1);
     of_project.edit_facts(|facts| facts.project = "shop".into());
 
-    assert_says(&running(of_project).lost_with_task(&[]), "docker cp shop_db.1.");
+    assert_says(&running(of_project).lost_with_task(&[]), "docker cp 0123456789ab:");
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn anonymous_volume_of_a_stack_is_named_although_its_task_reports_nothing() {
     assert_eq!(deployed.lost_with_task(&[PATH.into()]), []);
     deployed.running_task.as_mut().unwrap().task_id = "unreported".into();
 
-    assert_says(&deployed.lost_with_task(&[PATH.into()]), "docker cp shop_db.1.");
+    assert_says(&deployed.lost_with_task(&[PATH.into()]), "docker cp 0123456789ab:");
 }
 
 #[test]
@@ -151,4 +151,15 @@ fn inspection_without_config_leaves_the_volumes_unknown() {
     assert_eq!(paths(json!(null)), None);
     assert_eq!(paths(json!({ "Cmd": null, "User": "", "Volumes": null })), None);
     assert_eq!(paths(json!({ "Cmd": ["sh"] })), Some(Vec::new()));
+}
+
+#[test]
+fn service_with_other_data_is_not_advised_to_start_without_it() {
+    let advises_prefer = |paths: &[&str]| {
+        let paths = Vec::from_iter(paths.iter().map(ToString::to_string));
+        describe(&spec(1), &paths).iter().any(|finding| finding.to_string().contains("prefer"))
+    };
+
+    assert!(advises_prefer(&["/logs"]));
+    assert!(!advises_prefer(&["/logs", PATH]));
 }

@@ -5,7 +5,7 @@ use std::{cell::Cell, collections::BTreeSet, path::PathBuf, rc::Rc, time::Durati
 use http::Method;
 use node_os::{
     blocking::spawn_blocking,
-    disk_space::{SpaceLevel, space_level},
+    disk_space::{self, SpaceLevel},
 };
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -105,7 +105,8 @@ pub(crate) async fn keep_collecting(node: Rc<NodeEngine>) {
 /// frees enough to end the alert.
 async fn measure_space(folder: PathBuf, was_low: &Cell<bool>) -> SpaceLevel {
     let previous = if was_low.get() { SpaceLevel::Low } else { SpaceLevel::Ample };
-    let measured = spawn_blocking(move || space_level(&folder, previous)).await;
+    let measured =
+        spawn_blocking(move || Some(disk_space::measure(&folder, previous)?.level)).await;
 
     let level = measured.ok().flatten().unwrap_or(SpaceLevel::Ample);
     was_low.set(level >= SpaceLevel::Low);

@@ -1,7 +1,7 @@
 //! Asks the cluster for an attachment: a task that prepares a network of the cluster on this node,
 //! and reserves an address in it for a container.
 
-use node_containers::{NAME_LABEL, TASK_LABEL};
+use node_containers::ApiChannels;
 use protocol::{docker_api::NAME_SERVERS_OPTION, wire::NetworkAttachmentConfig};
 use serde_json::Value;
 
@@ -38,12 +38,13 @@ pub(super) async fn attach_if_cluster_network(
     let Some(member) = call.member().await? else { return Ok(None) };
 
     let target = whole_id(call, network).await?;
-    let key = joining.as_ref().map_or(NO_CONTAINER, JoiningContainer::key);
+    let config = &call.socket.api.config;
+    let key = joining.as_ref().map(|joining| joining.key(&config.executor));
     let wanted = match &joining {
         Some(joining) => joining.attachment_config(target),
         None => NetworkAttachmentConfig { target, ..Default::default() },
     };
-    found(attach(&call.socket.api.config, &member, key, wanted).await)
+    found(attach(config, &member, key.as_deref().unwrap_or(NO_CONTAINER), wanted).await)
 }
 
 /// Whether the engine handles `network` alone: it is a mode such as `host`, or the whole name or ID
@@ -69,30 +70,18 @@ impl JoiningContainer<'_> {
 
     /// Returns the key by which the cluster knows the container. All its attachments need the same
     /// key, so that the container can resolve the names of all its networks.
-    fn key(&self) -> &str {
-        // The container of a task is known by the task's ID. The name is checked too, because any
-        // container can have a copy of the label.
-        if let Some(task_id) = self.container["Config"]["Labels"][TASK_LABEL].as_str()
-            && self.name().ends_with(task_id)
-        {
-            return task_id;
-        }
-
-        // A task that takes a container over puts its own ID into the name.
-        let first_name = text(&self.container["Config"]["Labels"][NAME_LABEL]);
-        if let Some((slot, _)) = first_name.rsplit_once('.')
-            && let Some((same_slot, task_id)) = self.name().rsplit_once('.')
-            && slot == same_slot
-        {
+    fn key(&self, executor: &ApiChannels) -> String {
+        let id = text(&self.container["Id"]);
+        if let Some(task_id) = executor.task_of_container(id) {
             return task_id;
         }
 
         // Before its creation, a container has no ID and is known by its name. If an attachment
         // from that time still exists, later attachments must use the name too.
-        let id = text(&self.container["Id"]);
         let was_attached_at_creation =
             endpoints(self.container).any(|(_, endpoint)| has_lasting_address(endpoint));
-        if id.is_empty() || was_attached_at_creation { self.name() } else { id }
+        let key = if id.is_empty() || was_attached_at_creation { self.name() } else { id };
+        key.to_owned()
     }
 
     /// Returns what the container asks of the cluster in the network `target`.

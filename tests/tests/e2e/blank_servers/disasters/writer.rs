@@ -34,7 +34,8 @@ impl Writer {
     /// Connects through the Docker engine of a server, so that no fault of a daemon interrupts the writes.
     pub(super) fn start(site: &Site, server: &str, database: &Database) -> Self {
         let Database { service, client, .. } = database;
-        let container = format!("$(docker ps -q -f name=shop_{service})");
+        let container =
+            format!("$(docker ps -q -f label=com.docker.swarm.service.name=shop_{service})");
         let remote = format!("docker exec -i {container} sh -c {}", quoted(client));
 
         let mut shell = site.shell(&format!("exec ssh root@{server} {}", quoted(&remote)));

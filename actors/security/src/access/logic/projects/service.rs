@@ -140,7 +140,7 @@ impl SpecCheck<'_> {
 
         if let Some(name) = container_name(spec)
             && self.stored.is_none_or(|stored| container_name(&stored.spec) != Some(name))
-            && self.reach.foreign_services().any(|other| container_name(&other.spec) == Some(name))
+            && self.reach.foreign_services().any(|other| has_container_named(&other.spec, name))
         {
             return Err(self.reach.taken("container name", name));
         }
@@ -175,4 +175,9 @@ impl SpecCheck<'_> {
 
 pub(super) fn container_name(spec: &ServiceSpec) -> Option<&str> {
     spec.container()?.labels.get(CONTAINER_NAME_LABEL).map(String::as_str)
+}
+
+fn has_container_named(spec: &ServiceSpec, name: &str) -> bool {
+    container_name(spec) == Some(name)
+        || spec.container().is_some_and(|container| container.is_replica_name(name))
 }

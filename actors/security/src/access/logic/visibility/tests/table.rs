@@ -99,7 +99,7 @@ fn every_rule_fits_a_field_that_a_viewer_can_reach() {
 fn viewer_reads_the_values_of_only_these_container_options() {
     let allowed = "cgroup-parent cgroupns cpu-period cpu-quota cpu-rt-period cpu-rt-runtime \
         cpu-shares cpuset-cpus device device-cgroup-rule domainname fill-volume gpus image-mount \
-        ipc keep-image-volumes network network-of oom-kill-disable own-names pid port-address \
+        ipc ipc-of keep-image-volumes network network-of oom-kill-disable own-names pid pid-of port-address \
         privileged runtime security-opt share-volumes shm-size unpack userns uts";
 
     let is_shown =
