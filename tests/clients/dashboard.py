@@ -121,8 +121,14 @@ def read_on_a_phone_without_scripts(browser: Browser) -> None:
         assert page.evaluate("document.documentElement.scrollWidth") <= 375, path
 
     swarmctl("stack deploy -c - shop", STACK)
-    page.goto(f"{BASE}/stacks/shop")
-    restore = page.get_by_role("link", name="Restore").first.bounding_box()
+    links = page.get_by_role("link", name="Restore")
+    # Without scripts, the page shows the new revision only after a reload.
+    for _attempt in range(120):
+        page.goto(f"{BASE}/stacks/shop")
+        if links.count() > 0:
+            break
+        page.wait_for_timeout(500)
+    restore = links.first.bounding_box()
     assert restore and restore["x"] + restore["width"] <= 375, restore
 
 

@@ -117,7 +117,7 @@ fn named(name: &str) -> Annotations {
 /// A task of its own service on a node.
 fn task(node_id: &str) -> Task {
     Task {
-        id: format!("task-{node_id}"),
+        id: format!("{node_id:0>25}"),
         slot: 1,
         service_id: format!("service-{node_id}"),
         service_annotations: Some(named(&format!("web-{node_id}"))),
@@ -157,7 +157,7 @@ fn names_of_all_nodes_need_one_call() {
         [("web-.1", ""), ("web-n1.1", "first"), ("web-n2.1", "host-2"), ("web-n3.1", "n3")];
     assert_eq!(rows(&page), expected, "{page}");
     assert_eq!(calls, ["ListTasks", "ListNodes"]);
-    let (page, calls) = run(manager(), "task inspect task-n1");
+    let (page, calls) = run(manager(), &format!("task inspect {}", task("n1").id));
     for part in [": web-n1\n", ": first\n", " host-2\n", " n3\n"] {
         assert!(page.contains(part), "no {part:?} in:\n{page}");
     }

@@ -91,10 +91,11 @@ fn reboot_starts_a_stopped_container_only_under_restart_always() {
     machine.run("up");
 
     // The typed service reaches the running task.
-    let first_container = machine.present_run("db");
+    let first_container = machine.container("db");
+    let first_run = machine.present_run("db");
     write_services(&machine, "unless-stopped");
     machine.run("up");
-    assert_eq!(machine.present_run("db"), first_container);
+    assert_eq!(machine.present_run("db"), first_run);
 
     stop_through_docker(&machine, "web");
     stop_through_docker(&machine, "db");
