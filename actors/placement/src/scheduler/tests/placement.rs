@@ -328,19 +328,6 @@ impl Replay {
     }
 }
 
-/// A waiting task is looked at again only when a node gains room. So it still names the limit of replicas after other
-/// tasks have also filled that node, where a newly loaded state names the resources. Both reasons are true.
-fn catch_up_on_filled_nodes(
-    updated: &mut BTreeMap<String, String>,
-    loaded: &BTreeMap<String, String>,
-) {
-    for (task, reason) in updated {
-        if reason.contains("max replicas") && loaded[task].contains("insufficient resources") {
-            reason.clone_from(&loaded[task]);
-        }
-    }
-}
-
 fn three_nodes() -> View {
     with(["n0", "n1", "n2"].map(|id| plain(id).into()))
 }
@@ -359,10 +346,7 @@ proptest! {
             view: replay.view.clone(),
             in_flight: Vec::new(),
         };
-        let mut updated = replay.rest();
-        let loaded = fresh.rest();
-        catch_up_on_filled_nodes(&mut updated, &loaded);
-        prop_assert_eq!(updated, loaded);
+        prop_assert_eq!(replay.rest(), fresh.rest());
     }
 
     /// A second run on the same store decides nothing.
