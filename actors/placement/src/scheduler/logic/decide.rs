@@ -125,6 +125,10 @@ impl SchedulerState {
         }
         self.release_vacated();
 
+        // Only reasons can change, so this waits until no task has to be placed.
+        if self.queue.is_idle() && std::mem::take(&mut self.has_less_room) {
+            self.queue.due_for_less_room();
+        }
         slice.decisions
     }
 
@@ -322,6 +326,7 @@ impl SchedulerState {
             wanted => place.load.taken.choose(place.offered(), wanted).into(),
         };
         self.nodes.add_at(index, &TaskUsage::for_class(kind, &generic));
+        self.has_less_room = true;
         self.volumes.reserve(&id, &node, kind, &volumes);
         let assignment = InFlightAssignment {
             version,

@@ -20,6 +20,7 @@ use super::{
     bound_queue::{BoundQueue, is_placed_alone},
     candidates::Candidates,
     equivalence_class::{EquivalenceClass, EquivalenceClasses},
+    filter::Filter,
     node_set::NodeSet,
     reason::Reason,
 };
@@ -256,9 +257,7 @@ impl SchedulingQueue {
 
     /// Whether any task waits.
     pub(crate) fn has_tasks(&self) -> bool {
-        !self.preassigned.is_empty()
-            || !self.bound.is_empty()
-            || self.queues.values().any(|line| !line.is_empty())
+        !self.preassigned.is_empty() || !self.bound.is_empty() || self.has_waiting_class()
     }
 
     /// Schedules the tasks for evaluation that a node may run because it has released resources.
@@ -286,6 +285,21 @@ impl SchedulingQueue {
         let waiting = self.queues.iter_mut().filter(|(_, line)| !line.is_empty());
         waiting.for_each(|(kind, line)| line.set_due(kind, &mut self.due));
         self.due_nodes = self.preassigned.keys().map(|node| (node.clone(), None)).collect();
+    }
+
+    /// Schedules the classes for evaluation whose reason can change when a node fills up: the node then fails the filter
+    /// of resources before it reaches a later one.
+    pub(crate) fn due_for_less_room(&mut self) {
+        for (kind, line) in self.queues.iter_mut().filter(|(_, line)| !line.is_empty()) {
+            if line.candidates.failed().iter().any(|(filter, _)| *filter > Filter::Resources) {
+                line.set_due(kind, &mut self.due);
+            }
+        }
+    }
+
+    /// Whether any task waits in the queue of its class.
+    pub(crate) fn has_waiting_class(&self) -> bool {
+        self.queues.values().any(|line| !line.is_empty())
     }
 
     pub(crate) fn is_idle(&self) -> bool {

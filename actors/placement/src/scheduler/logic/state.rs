@@ -52,6 +52,8 @@ pub struct SchedulerState {
     /// Whether a node, a volume or the spec of a service has changed, or a volume was released. All
     /// tasks are then due.
     pub(super) has_new_room: bool,
+    /// Whether a node has got a task since the reasons of the waiting tasks were checked.
+    pub(super) has_less_room: bool,
     /// The nodes whose tasks have released resources. Only the tasks that this affects are due.
     pub(super) freed: BTreeSet<NodeId>,
     pub(super) view: View,
@@ -217,6 +219,7 @@ impl SchedulerState {
         }
         if let Some(after) = after {
             self.nodes.add(&after.node_id, &TaskUsage::of(after));
+            self.has_less_room = true;
             self.volumes.reserve_for(after);
         }
         if let Some(before) = before
@@ -319,7 +322,8 @@ impl SchedulerState {
     pub fn is_idle(&self) -> bool {
         let has_nothing = self.unwanted.is_empty() && self.released.is_empty();
         let is_decided = !self.has_new_room && self.freed.is_empty() && self.queue.is_idle();
-        has_nothing && is_decided && self.is_loaded()
+        let may_have_stale_reason = self.has_less_room && self.queue.has_waiting_class();
+        has_nothing && is_decided && !may_have_stale_reason && self.is_loaded()
     }
 
     /// Panics if the state differs from a complete scan of the store.
