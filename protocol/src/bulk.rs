@@ -9,3 +9,9 @@ pub const PROTOCOL: &[u8] = b"swarm-bulk";
 
 /// The flow-control window of a call. It equals the largest send buffer that Linux gives a TCP connection by default.
 pub const STREAM_WINDOW: u32 = 4 << 20;
+
+/// The largest HTTP/2 frame. A part of an image fits in one, where the default of 16 KiB would cost it 16 writes.
+pub const FRAME_BYTES_MAX: u32 = 512 << 10;
+
+/// How much is read from a socket at once. TLS alone reads 4 KiB at a time.
+pub const READ_BUFFER_BYTES: usize = 64 << 10;

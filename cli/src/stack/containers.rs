@@ -1,7 +1,5 @@
 //! Finds the containers of a project, and has their nodes operate on them.
 
-use std::io::{self, Read, Write};
-
 use protocol::{
     exec::DATA_BYTES_MAX,
     swarm::{
@@ -14,10 +12,16 @@ use swarm_client::{
     Client, Error,
     object::{node::check_operations, task::state},
 };
-use tokio::sync::mpsc;
+use tokio::{
+    io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    sync::mpsc,
+};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::objects;
+
+/// How many parts of the input can wait for the connection, which sends them together.
+const QUEUED_PARTS_MAX: usize = 16;
 
 /// Returns the tasks of some services that have started and not ended, in the order of their slots.
 pub(super) async fn started_tasks(
@@ -43,33 +47,33 @@ pub(super) async fn operate(
     operation: Operation,
 ) -> Result<Vec<u8>, Error> {
     let mut output = Vec::new();
-    transfer(client, task, operation, &mut io::empty(), &mut output).await?;
+    exchange(client, request_for(task, operation), io::empty(), &mut output).await?;
     Ok(output)
 }
 
-/// Runs an operation. The input and the output must not block, because the container is locked meanwhile.
-pub(super) async fn transfer(
+/// Writes the archive of a path in a container to `archive`, which must not stall: the container is locked meanwhile.
+pub(super) async fn read_files(
     client: &Client,
     task: &Task,
-    operation: Operation,
-    input: &mut dyn Read,
-    output: &mut dyn Write,
+    path: String,
+    archive: impl AsyncWrite + Unpin,
 ) -> Result<(), Error> {
-    exchange(client, request_for(task, operation), input, output).await
+    exchange(client, request_for(task, Operation::ReadPath(path)), io::empty(), archive).await
 }
 
 /// Unpacks an archive in a folder of a container. Its files get the user of the container if `gives_files_to_user`.
+/// The archive must not stall, because the container is locked meanwhile.
 pub(super) async fn write_files(
     client: &Client,
     task: &Task,
     folder: String,
-    archive: &mut dyn Read,
+    archive: impl AsyncRead + Unpin,
     gives_files_to_user: bool,
 ) -> Result<(), Error> {
     let start =
         ExecStart { gives_files_to_user, ..request_for(task, Operation::WritePath(folder)) };
 
-    exchange(client, start, archive, &mut io::sink()).await
+    exchange(client, start, archive, io::sink()).await
 }
 
 fn request_for(task: &Task, operation: Operation) -> ExecStart {
@@ -79,12 +83,12 @@ fn request_for(task: &Task, operation: Operation) -> ExecStart {
 async fn exchange(
     client: &Client,
     start: ExecStart,
-    input: &mut dyn Read,
-    output: &mut dyn Write,
+    mut input: impl AsyncRead + Unpin,
+    mut output: impl AsyncWrite + Unpin,
 ) -> Result<(), Error> {
     let task_id = start.task_id.clone();
 
-    let (sender, requests) = mpsc::channel::<ExecInput>(1);
+    let (sender, requests) = mpsc::channel::<ExecInput>(QUEUED_PARTS_MAX);
     sender.try_send(Input::Start(start).into()).expect("a new channel has room");
     let mut answers = ExecClient::new(client.channel.clone())
         .run(ReceiverStream::new(requests))
@@ -95,9 +99,9 @@ async fn exchange(
     while let Some(answer) = answers.message().await? {
         match answer.output {
             Some(Output::Credits(count)) if has_input => {
-                has_input = send_parts(input, count, &sender).await?
+                has_input = send_parts(&mut input, count, &sender).await?
             }
-            Some(Output::Stdout(data)) => output.write_all(&data)?,
+            Some(Output::Stdout(data)) => output.write_all(&data).await?,
             Some(Output::ExitCode(0)) => return Ok(()),
             Some(Output::Failure(reason)) => return Err(Error::Failed(reason)),
             Some(_) | None => {}
@@ -108,13 +112,13 @@ async fn exchange(
 
 /// Sends at most `count` parts. Returns whether more follow.
 async fn send_parts(
-    input: &mut dyn Read,
+    input: &mut (impl AsyncRead + Unpin),
     count: u32,
     sender: &mpsc::Sender<ExecInput>,
 ) -> io::Result<bool> {
     for _ in 0..count {
         let mut part = Vec::with_capacity(DATA_BYTES_MAX);
-        let bytes = input.take(DATA_BYTES_MAX as u64).read_to_end(&mut part)?;
+        let bytes = input.take(DATA_BYTES_MAX as u64).read_buf(&mut part).await?;
 
         // If the call has ended, its answers say why.
         if sender.send(Input::Stdin(part.into()).into()).await.is_err() || bytes == 0 {

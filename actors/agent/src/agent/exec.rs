@@ -3,6 +3,7 @@
 
 use std::{
     future::{pending, ready},
+    mem,
     pin::pin,
     sync::Arc,
     time::Duration,
@@ -34,7 +35,10 @@ use super::{
 
 /// How many messages of standard input can wait for a command. The client sends no more, so that
 /// signals and the end of its call never wait behind input that the command does not read.
-const CREDITS: u32 = 16;
+const CREDITS: u32 = 64;
+
+/// How many credits return in one message. A message for each would cost as much as the input itself.
+const CREDITS_PER_MESSAGE: u32 = 16;
 
 /// How many messages of output, and how many signals and sizes, can wait.
 pub(super) const MESSAGES_MAX: usize = 4;
@@ -138,20 +142,23 @@ async fn serve_command(
     }
 }
 
-/// Returns the standard input of a command. For each part that it takes, the client gets a credit.
+/// Returns the standard input of a command. The client gets a credit back for each part that the command takes.
 fn credited(
     waiting: mpsc::Receiver<Bytes>,
     output: mpsc::Sender<ExecOutput>,
 ) -> impl Stream<Item = Bytes> {
-    stream::unfold((waiting, output), |(mut waiting, output)| async move {
+    stream::unfold((waiting, output, 0), |(mut waiting, output, mut owed_credits)| async move {
         // Input that is cut off has no end, because a command would take it for complete.
         let Some(data) = waiting.recv().await else { return pending().await };
         if data.is_empty() {
             return None;
         }
 
-        output.send(Output::Credits(1).into()).await.ok();
-        Some((data, (waiting, output)))
+        owed_credits += 1;
+        if owed_credits == CREDITS_PER_MESSAGE {
+            output.send(Output::Credits(mem::take(&mut owed_credits)).into()).await.ok();
+        }
+        Some((data, (waiting, output, owed_credits)))
     })
 }
 
@@ -219,6 +226,21 @@ mod tests {
         let (_, waiting) = mpsc::channel(1);
         let mut stdin = pin!(credited(waiting, mpsc::channel(1).0));
         assert_eq!(stdin.next().now_or_never(), None);
+    }
+
+    #[test]
+    fn credits_return_in_batches() {
+        let (parts, waiting) = mpsc::channel(CREDITS as usize);
+        let (output, mut outputs) = mpsc::channel(MESSAGES_MAX);
+        let mut stdin = pin!(credited(waiting, output));
+
+        for _ in 0..=CREDITS_PER_MESSAGE {
+            parts.try_send(Bytes::from("part")).unwrap();
+            assert!(stdin.next().now_or_never().is_some());
+        }
+
+        assert_eq!(outputs.try_recv(), Ok(Output::Credits(CREDITS_PER_MESSAGE).into()));
+        assert!(outputs.is_empty());
     }
 
     #[test]

@@ -10,7 +10,8 @@ use futures_util::{
 use protocol::{
     id::{Id, NodeId},
     swarm::{
-        ExecInput, ExecOutput, exec_input::Input, exec_output::Output, volume_transfer::Action,
+        ExecInput, ExecOutput, exec_input::Input, exec_output::Output, exec_start::Operation,
+        volume_transfer::Action,
     },
 };
 use tokio::{
@@ -48,6 +49,17 @@ pub(super) struct ExecClient {
     outcome: String,
 }
 
+/// Whether the session that begins with a message carries a volume or files, and so gets a connection of its own.
+fn is_transfer(first: &Input) -> bool {
+    if let Input::Start(start) = first {
+        return matches!(start.operation, Some(Operation::ReadPath(_) | Operation::WritePath(_)));
+    }
+
+    let Input::Transfer(transfer) = first else { return false };
+    let only_measures = matches!(transfer.action(), Action::Measure | Action::MeasureSpace);
+    transfer.snapshot.is_some() || !only_measures
+}
+
 impl ExecSession {
     /// Opens a session that waits for the agent of `node`.
     pub(super) fn open(
@@ -56,9 +68,7 @@ impl ExecSession {
         first: Input,
         inputs: BoxStream<'static, ExecInput>,
     ) -> (Self, ExecClient) {
-        let is_transfer = matches!(&first, Input::Transfer(transfer)
-            if transfer.snapshot.is_some()
-                || !matches!(transfer.action(), Action::Measure | Action::MeasureSpace));
+        let is_transfer = is_transfer(&first);
         let has_command = matches!(first, Input::Start(_));
         let id = has_command.then_some(id);
         let inputs = stream::iter([ExecInput::from(first)]).chain(inputs).boxed();

@@ -33,7 +33,7 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
+    io::{AsyncRead, AsyncWrite, BufReader},
     net::UnixStream,
     time::timeout,
 };
@@ -222,10 +222,11 @@ pub(crate) fn unverified() -> io::Result<ClientConfig> {
 pub(crate) async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     mut config: ClientConfig,
-) -> io::Result<TlsStream<S>> {
+) -> io::Result<TlsStream<BufReader<S>>> {
     // Any command may push an image or import a volume, and no heartbeat shares its connection.
     config.alpn_protocols = vec![protocol::bulk::PROTOCOL.to_vec(), b"h2".to_vec()];
     let name = ServerName::try_from("swarm-manager").map_err(io::Error::other)?;
+    let stream = BufReader::with_capacity(protocol::bulk::READ_BUFFER_BYTES, stream);
     TlsConnector::from(Arc::new(config)).connect(name, stream).await
 }
 
@@ -241,8 +242,9 @@ async fn channel(
     });
 
     // The user agent tells the leader that a setting which this client omits is to be removed.
-    let endpoint =
-        Endpoint::from_static("http://swarm-manager").user_agent(protocol::release::USER_AGENT)?;
+    let endpoint = Endpoint::from_static("http://swarm-manager")
+        .user_agent(protocol::release::USER_AGENT)?
+        .max_frame_size(protocol::bulk::FRAME_BYTES_MAX);
     let endpoint = match target {
         Target::Socket(_) => endpoint,
         Target::Context(..) | Target::Ssh(_) => endpoint

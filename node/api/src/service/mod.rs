@@ -326,6 +326,7 @@ pub async fn serve_socket(
 ) -> Result<(), Error> {
     let server = Server::builder()
         .max_concurrent_streams(CALLS_PER_CONNECTION_MAX)
+        .max_frame_size(protocol::bulk::FRAME_BYTES_MAX)
         .http2_max_pending_accept_reset_streams(Some(CANCELLED_CALLS_MAX));
     let ((stop, stopped), (cut, is_cut)) = (drop_signal(), drop_signal());
     let incoming = abortable(socket.incoming(tls, clients), is_cut);
@@ -398,6 +399,7 @@ fn for_bulk() -> Server {
     for_nodes()
         .http2_keepalive_timeout(Some(BULK_KEEPALIVE_TIMEOUT))
         .initial_stream_window_size(protocol::bulk::STREAM_WINDOW)
+        .max_frame_size(protocol::bulk::FRAME_BYTES_MAX)
 }
 
 /// Returns a sender and a signal that resolves when the sender is dropped.

@@ -16,7 +16,7 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
+    io::{AsyncRead, AsyncWrite, BufReader},
     net::TcpStream,
     sync::oneshot,
     time::timeout,
@@ -170,7 +170,7 @@ async fn begin(
     let uri =
         Uri::builder().scheme("http").authority(parsed.to_string()).path_and_query("/").build();
     let uri = uri.map_err(|_| InvalidAddress(owned()))?;
-    let stream = connect(address).await?;
+    let stream = BufReader::with_capacity(bulk::READ_BUFFER_BYTES, connect(address).await?);
     let name = match name {
         ExpectedPeer::Manager => ServerName::try_from("swarm-manager"),
         ExpectedPeer::Authority => ServerName::try_from("swarm-ca"),
@@ -261,6 +261,7 @@ where
     let endpoint = Endpoint::from(uri)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .initial_stream_window_size(stream_window)
+        .max_frame_size(bulk::FRAME_BYTES_MAX)
         .http2_max_header_list_size(HEADERS_BYTES_MAX);
     let channel = endpoint.connect_with_connector(connector).await;
     let protocol = |source| Error::Protocol { address: address.to_owned(), source };

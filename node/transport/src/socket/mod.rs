@@ -19,9 +19,10 @@ use std::{
 use futures_util::{Stream, future::BoxFuture};
 use nix::sys::stat::{Mode, fchmod};
 use node_os::audit::LocalProcess;
+use protocol::bulk;
 use rustls::ServerConfig;
 use tokio::{
-    io::AsyncReadExt,
+    io::{AsyncReadExt, BufReader},
     net::{UnixListener, UnixSocket, UnixStream},
     sync::OwnedSemaphorePermit,
 };
@@ -146,6 +147,7 @@ impl Acceptor for ControlAcceptor {
         Box::pin(async move {
             let first = vec![stream.read_u8().await?];
             if first[0] == TLS_HANDSHAKE {
+                let stream = BufReader::with_capacity(bulk::READ_BUFFER_BYTES, stream);
                 let stream = AnyAuthority::new(tls.accept(Rewind::new(first, stream)).await?);
                 ServerConnection::begin(stream, client, permit).await
             } else {

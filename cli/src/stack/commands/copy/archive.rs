@@ -1,18 +1,14 @@
 //! The tar archives of `cp`. Each has one file or folder at its top.
 
 use std::{
-    fs::{self, File, Permissions},
-    io::{self, BufReader, BufWriter, Seek},
-    os::unix::fs::{MetadataExt, PermissionsExt, chown},
-    path::{Component, Path},
+    fs,
+    io::{self, Read, Write},
+    os::unix::fs::{MetadataExt, chown},
+    path::{Component, Path, PathBuf},
 };
 
 use nix::{sys::stat::Mode, unistd::mkfifo};
-
-use crate::image::archive::scratch_file;
-
-/// The library copies in steps of 8 KiB, and each would be a system call.
-const BUFFER_BYTES: usize = 256 << 10;
+use tempfile::TempDir;
 
 /// The setuid and setgid bits.
 const SET_ID_BITS: u32 = 0o6000;
@@ -24,9 +20,9 @@ pub(super) enum Owners {
     OfArchive,
 }
 
-/// Returns an archive in which `source` has another name. An empty name stands for only the content of a folder.
-pub(super) fn pack(source: &Path, name: &Path) -> io::Result<File> {
-    let mut archive = tar::Builder::new(BufWriter::with_capacity(BUFFER_BYTES, scratch_file()?));
+/// Writes an archive in which `source` has another name. An empty name stands for only the content of a folder.
+pub(super) fn pack(source: &Path, name: &Path, output: impl Write) -> io::Result<()> {
+    let mut archive = tar::Builder::new(output);
     archive.follow_symlinks(false);
     archive.sparse(false);
 
@@ -35,48 +31,92 @@ pub(super) fn pack(source: &Path, name: &Path) -> io::Result<File> {
     } else {
         archive.append_path_with_name(source, name)?;
     }
-    Ok(archive.into_inner()?.into_inner()?)
+    archive.into_inner()?.flush()
 }
 
-/// Unpacks a tar archive, so that its first entry, a file or a folder, ends up at the path `target`. A folder is merged
-/// into an existing one. An empty archive changes nothing.
-///
-/// The archive comes from a container, and may contain links that lead outside of `target`. So it is unpacked in an empty
-/// temporary folder, and its files are then moved into place without following any link.
-pub(super) fn unpack(mut file: File, target: &Path, owners: Owners) -> io::Result<()> {
-    let top_name = match tar::Archive::new(&file).entries()?.next() {
-        Some(first) => first?.path()?.file_name().unwrap_or_default().to_owned(),
-        None => return Ok(()),
-    };
-    file.rewind()?;
+/// The files of an archive from a container. It may contain links that lead outside of its target. So it is unpacked in an
+/// empty temporary folder, and its files are then moved into place without following any link.
+pub(super) struct UnpackedFiles {
+    _scratch: TempDir,
+    /// The first entry, a file or a folder; `None` for an empty archive.
+    top: Option<PathBuf>,
+    target: PathBuf,
+}
 
-    if target.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {
-        return Err(io::Error::other(
-            "it is neither a file nor a folder; `swarmctl exec SERVICE cat PATH` prints a file",
-        ));
+impl UnpackedFiles {
+    /// Unpacks an archive whose first entry is to end up at the path `target`.
+    pub(super) fn unpack(input: impl Read, target: &Path, owners: Owners) -> io::Result<Self> {
+        if target.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {
+            return Err(io::Error::other(
+                "it is neither a file nor a folder; `swarmctl exec SERVICE cat PATH` prints a file",
+            ));
+        }
+
+        // The files are moved by renaming, so the temporary folder must be on the file system of `target`.
+        let scratch_parent =
+            if is_folder(target) { target } else { target.parent().unwrap_or(target) };
+        let scratch = tempfile::tempdir_in(Path::new(".").join(scratch_parent))?;
+        let folder = scratch.path().join("archive");
+        fs::create_dir(&folder)?;
+
+        let mut archive = tar::Archive::new(input);
+        archive.set_preserve_permissions(true);
+        archive.set_preserve_ownerships(owners == Owners::OfArchive);
+        if owners == Owners::ThisUser {
+            // With these bits, a program of the container would run with the rights of this user.
+            archive.set_mask(SET_ID_BITS);
+        }
+        // Where case is ignored, as on macOS, `A` would silently replace `a`.
+        archive.set_overwrite(false);
+
+        let top = unpack_entries(&mut archive, &folder)?;
+        Ok(Self { _scratch: scratch, top, target: target.to_owned() })
     }
 
-    // The files are moved by renaming, so the temporary folder must be on the file system of `target`.
-    let scratch_parent = if is_folder(target) { target } else { target.parent().unwrap_or(target) };
-    let scratch = tempfile::tempdir_in(Path::new(".").join(scratch_parent))?;
-    let unpacked = scratch.path().join("archive");
-
-    let mut archive = tar::Archive::new(BufReader::with_capacity(BUFFER_BYTES, &file));
-    archive.set_preserve_permissions(true);
-    archive.set_preserve_ownerships(owners == Owners::OfArchive);
-    if owners == Owners::ThisUser {
-        // With these bits, a program of the container would run with the rights of this user.
-        archive.set_mask(SET_ID_BITS);
+    /// A folder is merged into an existing one. An empty archive changes nothing.
+    pub(super) fn move_into_place(self) -> io::Result<()> {
+        match &self.top {
+            Some(top) => merge(top, &self.target),
+            None => Ok(()),
+        }
     }
-    // Where case is ignored, as on macOS, `A` would silently replace `a`.
-    archive.set_overwrite(false);
-    archive.unpack(&unpacked)?;
+}
 
-    // The tar library unpacks each FIFO as an empty file, so a second pass replaces those.
-    file.rewind()?;
-    restore_fifos(&file, &unpacked)?;
+/// Unpacks all entries in a folder, and returns the path of the first. The library's own loop cannot be used, because it
+/// leaves an empty file for each FIFO.
+fn unpack_entries(
+    archive: &mut tar::Archive<impl Read>,
+    folder: &Path,
+) -> io::Result<Option<PathBuf>> {
+    let mut top = None;
+    let mut inner_folders = Vec::new();
 
-    merge(&unpacked.join(top_name), target)
+    for entry in archive.entries()? {
+        let mut entry = entry?;
+        let path = entry.path()?.into_owned();
+        top.get_or_insert_with(|| folder.join(path.file_name().unwrap_or_default()));
+
+        let kind = entry.header().entry_type();
+        if kind.is_dir() {
+            inner_folders.push(entry);
+            continue;
+        }
+        entry.unpack_in(folder)?;
+
+        // The library has checked only such a path, and has skipped or changed any other.
+        let is_plain =
+            path.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
+        if kind.is_fifo() && is_plain {
+            replace_by_fifo(&folder.join(path))?;
+        }
+    }
+
+    // The mode of a folder may forbid changes, so it is set after its content.
+    inner_folders.sort_by(|one, other| other.path_bytes().cmp(&one.path_bytes()));
+    for mut entry in inner_folders {
+        entry.unpack_in(folder)?;
+    }
+    Ok(top)
 }
 
 /// Whether a path is a folder, and no link to one.
@@ -84,38 +124,13 @@ fn is_folder(path: &Path) -> bool {
     path.symlink_metadata().is_ok_and(|found| found.is_dir())
 }
 
-/// Replaces the empty files that the library has unpacked for FIFOs.
-fn restore_fifos(file: &File, unpacked: &Path) -> io::Result<()> {
-    for entry in tar::Archive::new(file).entries_with_seek()? {
-        let entry = entry?;
-        let inner = entry.path()?;
-
-        // The library has checked only such a path, and has skipped or changed any other.
-        let is_plain =
-            inner.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
-        if !entry.header().entry_type().is_fifo() || !is_plain {
-            continue;
-        }
-
-        replace_by_fifo(&unpacked.join(inner))?;
-    }
-    Ok(())
-}
-
 fn replace_by_fifo(path: &Path) -> io::Result<()> {
     let stand_in = path.symlink_metadata()?;
-
-    // The folder already has its final mode, which may forbid changes.
-    let folder = path.parent().unwrap_or(path);
-    let final_mode = folder.metadata()?.permissions();
-    fs::set_permissions(folder, Permissions::from_mode(0o700))?;
 
     fs::remove_file(path)?;
     mkfifo(path, Mode::empty())?;
     chown(path, Some(stand_in.uid()), Some(stand_in.gid()))?;
-    fs::set_permissions(path, stand_in.permissions())?;
-
-    fs::set_permissions(folder, final_mode)
+    fs::set_permissions(path, stand_in.permissions())
 }
 
 fn merge(source: &Path, target: &Path) -> io::Result<()> {
@@ -132,9 +147,22 @@ fn merge(source: &Path, target: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{FileTypeExt, symlink};
+    use std::{
+        fs::File,
+        os::unix::fs::{FileTypeExt, symlink},
+    };
 
     use super::*;
+
+    fn packed(source: &Path) -> Vec<u8> {
+        let mut archive = Vec::new();
+        pack(source, Path::new("top"), &mut archive).unwrap();
+        archive
+    }
+
+    fn unpack(archive: &[u8], target: &Path, owners: Owners) -> io::Result<()> {
+        UnpackedFiles::unpack(archive, target, owners)?.move_into_place()
+    }
 
     #[test]
     fn link_from_an_earlier_copy_leads_no_file_out_of_the_target() {
@@ -147,10 +175,9 @@ mod tests {
         fs::write(source.join("inner/file"), "").unwrap();
         symlink(&outside, target.join("inner")).unwrap();
 
-        let mut file = pack(&source, Path::new("top")).unwrap();
-        file.rewind().unwrap();
+        let file = packed(&source);
 
-        assert!(unpack(file, &target, Owners::ThisUser).is_err());
+        assert!(unpack(&file, &target, Owners::ThisUser).is_err());
         assert!(!outside.join("file").exists());
     }
 
@@ -164,9 +191,8 @@ mod tests {
         symlink(&outside, &target).unwrap();
         File::open(&outside).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
 
-        let mut file = pack(&source, Path::new("top")).unwrap();
-        file.rewind().unwrap();
-        unpack(file, &target, Owners::ThisUser).unwrap();
+        let file = packed(&source);
+        unpack(&file, &target, Owners::ThisUser).unwrap();
 
         assert_eq!(outside.metadata().unwrap().mtime(), 0);
     }
@@ -181,13 +207,12 @@ mod tests {
         header.set_entry_type(kind);
         header.set_mode(mode);
         header.set_size(0);
-        let mut archive = tar::Builder::new(scratch_file().unwrap());
+        let mut archive = tar::Builder::new(Vec::new());
         archive.append_dir("top", root.path()).unwrap();
         archive.append_data(&mut header, "top/entry", io::empty()).unwrap();
-        let mut file = archive.into_inner().unwrap();
-        file.rewind().unwrap();
+        let file = archive.into_inner().unwrap();
 
-        unpack(file, &target, owners).unwrap();
+        unpack(&file, &target, owners).unwrap();
         target.join("entry").metadata().unwrap()
     }
 
@@ -217,10 +242,9 @@ mod tests {
         fs::write(&source, "").unwrap();
         let _listener = std::os::unix::net::UnixListener::bind(&target).unwrap();
 
-        let mut file = pack(&source, Path::new("top")).unwrap();
-        file.rewind().unwrap();
+        let file = packed(&source);
 
-        assert!(unpack(file, &target, Owners::ThisUser).is_err());
+        assert!(unpack(&file, &target, Owners::ThisUser).is_err());
     }
 
     /// A file system that ignores case sees `a` and `A` in this way.
@@ -230,14 +254,13 @@ mod tests {
         let [source, target] = ["source", "target"].map(|name| root.path().join(name));
         fs::write(&source, "").unwrap();
 
-        let mut archive = tar::Builder::new(scratch_file().unwrap());
+        let mut archive = tar::Builder::new(Vec::new());
         archive.append_dir("top", root.path()).unwrap();
         archive.append_path_with_name(&source, "top/a").unwrap();
         archive.append_path_with_name(&source, "top/a").unwrap();
-        let mut file = archive.into_inner().unwrap();
-        file.rewind().unwrap();
+        let file = archive.into_inner().unwrap();
 
-        assert!(unpack(file, &target, Owners::ThisUser).is_err());
+        assert!(unpack(&file, &target, Owners::ThisUser).is_err());
         assert!(!target.exists());
     }
 }

@@ -1,13 +1,15 @@
 //! `swarmctl cp`: copies files between this machine and containers, by the rules of `docker cp`.
 //!
-//! The archive passes through a temporary file, because an engine locks the container while it copies.
+//! An engine locks the container while it copies. So an archive on a standard stream, which can stall, passes through a
+//! temporary file.
 
 mod archive;
+mod pipe;
 
 use std::{
     fs,
     fs::File,
-    io::{self, Seek},
+    io::{self, Read, Seek},
     path::{Path, PathBuf},
 };
 
@@ -22,9 +24,9 @@ use swarm_client::{
     object::task::{is_wanted, state},
 };
 
-use self::archive::Owners;
+use self::archive::{Owners, UnpackedFiles};
 use super::{exec::running_task, ps::current_tasks, target::DeployedProject};
-use crate::stack::containers::{check_nodes, operate, started_tasks, transfer, write_files};
+use crate::stack::containers::{check_nodes, operate, read_files, started_tasks, write_files};
 use crate::{
     connection::Connection,
     image::{archive::scratch_file, push::blocking},
@@ -97,12 +99,10 @@ impl CopyFiles {
             Some(target) if self.follow_link => target,
             Some(_) | None => path.to_owned(),
         };
-        let read = Operation::ReadPath(source);
-        let mut file = scratch_file()?;
-        transfer(client, &task, read, &mut io::empty(), &mut file).await?;
-        file.rewind()?;
+        let download = |output| read_files(client, &task, source, output);
 
         if self.destination == STREAM {
+            let mut file = pipe::receive(download, |input| spool(input), Error::from).await?;
             io::copy(&mut file, &mut text::raw::strict_output())?;
             return Ok(());
         }
@@ -113,8 +113,13 @@ impl CopyFiles {
             fs::canonicalize(&self.destination).unwrap_or(self.destination.clone().into());
         let target = copy_path(path, &destination, destination.is_dir());
         let owners = if self.archive { Owners::OfArchive } else { Owners::ThisUser };
-        archive::unpack(file, &target, owners)
-            .map_err(|error| Error::Failed(format!("cannot write {}: {error}", target.display())))
+        let shown_target = target.display().to_string();
+        let unwritable = |error| Error::Failed(format!("cannot write {shown_target}: {error}"));
+
+        let unpack =
+            move |input: &mut pipe::PipeReader| UnpackedFiles::unpack(input, &target, owners);
+        let files = pipe::receive(download, unpack, unwritable).await?;
+        files.move_into_place().map_err(unwritable)
     }
 
     async fn copy_in(
@@ -127,15 +132,21 @@ impl CopyFiles {
         let client = &mut project.client;
         check_nodes(client, &tasks).await?;
 
-        let given = if self.source == STREAM { Some(blocking(read_input).await?) } else { None };
-        for task in &tasks {
-            let (folder, mut file) = match &given {
-                Some(file) => (path.to_owned(), file.try_clone()?),
-                None => self.pack_for(client, task, path).await?,
-            };
+        if self.source != STREAM {
+            for task in &tasks {
+                self.send_path(client, task, path).await?;
+            }
+            return Ok(());
+        }
 
+        let given = blocking(|| Ok(spool(io::stdin())?)).await?;
+        for task in &tasks {
+            let mut file = given.try_clone()?;
             file.rewind()?;
-            write_files(client, task, folder, &mut file, self.archive).await?;
+
+            let upload = |input| write_files(client, task, path.to_owned(), input, self.archive);
+            let read = move |mut output| io::copy(&mut file, &mut output).map(drop);
+            pipe::send(read, upload, Error::from).await?;
         }
         Ok(())
     }
@@ -185,13 +196,8 @@ impl CopyFiles {
         Ok(if tasks.iter().all(has_stopped_container) { tasks } else { Vec::new() })
     }
 
-    /// Returns the folder of a container in which to unpack the source, and its archive.
-    async fn pack_for(
-        &self,
-        client: &Client,
-        task: &Task,
-        path: &str,
-    ) -> Result<(String, File), Error> {
+    /// Copies the local source to a path in one container.
+    async fn send_path(&self, client: &Client, task: &Task, path: &str) -> Result<(), Error> {
         let path = examine(client, task, path).await?.link_target.unwrap_or(path.to_owned());
         let is_folder = examine(client, task, &path).await?.is_folder;
 
@@ -212,8 +218,9 @@ impl CopyFiles {
             Some(_) | None => (&*destination, copy_path(&self.source, "", true)),
         };
 
-        let packed = blocking(move || Ok(archive::pack(&source, &name))).await?;
-        Ok((folder.display().to_string(), packed.map_err(unreadable)?))
+        let folder = folder.display().to_string();
+        let upload = |input| write_files(client, task, folder, input, self.archive);
+        pipe::send(move |output| archive::pack(&source, &name, output), upload, unreadable).await
     }
 }
 
@@ -231,9 +238,11 @@ async fn examine(client: &Client, task: &Task, path: &str) -> Result<ContainerPa
         .map_err(|error| Error::Failed(format!("cannot examine {path}: {error}")))
 }
 
-fn read_input() -> Result<File, Error> {
+/// Returns a temporary file with all of the input, ready to be read.
+fn spool(mut input: impl Read) -> io::Result<File> {
     let mut file = scratch_file()?;
-    io::copy(&mut io::stdin(), &mut file)?;
+    io::copy(&mut input, &mut file)?;
+    file.rewind()?;
     Ok(file)
 }
 
