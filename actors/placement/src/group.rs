@@ -45,7 +45,7 @@ pub fn awaited_ports(view: &View, task: &Task) -> Vec<u32> {
     for service_id in members(view, task) {
         for other in view.tasks_of_service(service_id).filter(|other| other.id != task.id) {
             if other.service_id == task.service_id {
-                earlier.push(other);
+                earlier.push(&**other);
             } else if TaskCondition::of_stored(other).is_serving() {
                 of_fellows.push(listening_ports(other));
             }
@@ -56,13 +56,43 @@ pub fn awaited_ports(view: &View, task: &Task) -> Vec<u32> {
         return Vec::new();
     }
 
-    // An older task may have been the leader, while a fellow has that role now.
-    earlier.sort_by_key(|other| other.created_index);
-    let own = earlier.iter().map(|other| listening_ports(other)).rfind(|ports| !ports.is_empty());
-    group::awaited_ports(&of_fellows, &own.unwrap_or_default())
+    group::awaited_ports(&of_fellows, &newest_ports(earlier))
+}
+
+/// Returns the ports of the newest task that has reported any. An older one may have been the leader of the group, while a
+/// fellow has that role now.
+fn newest_ports(mut tasks: Vec<&Task>) -> BTreeSet<u32> {
+    tasks.sort_by_key(|task| task.created_index);
+
+    tasks.into_iter().map(listening_ports).rfind(|ports| !ports.is_empty()).unwrap_or_default()
 }
 
 fn listening_ports(task: &Task) -> BTreeSet<u32> {
     let reports = task.status.container.iter();
     reports.flat_map(|container| container.listening_ports.iter().copied()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::wire::{self, task_status::RuntimeStatus};
+
+    use super::*;
+
+    fn task(created_index: u64, ports: &[u32]) -> Task {
+        let container =
+            wire::ContainerStatus { listening_ports: ports.to_vec(), ..Default::default() };
+        let runtime_status = Some(RuntimeStatus::Container(container));
+        let status = Some(wire::TaskStatus { runtime_status, ..Default::default() });
+
+        Task { created_index, ..wire::Task { status, ..Default::default() }.into() }
+    }
+
+    #[test]
+    fn ports_of_a_member_are_those_of_its_newest_task_that_has_listened() {
+        let follower = task(2, &[2181]);
+        let failed = task(3, &[]);
+        let former_leader = task(1, &[2181, 2888]);
+
+        assert_eq!(newest_ports(vec![&follower, &failed, &former_leader]), [2181].into());
+    }
 }

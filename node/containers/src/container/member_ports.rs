@@ -21,7 +21,8 @@ use tokio::time::sleep;
 use super::{TaskContainer, hidden_listeners::listeners_of};
 use crate::{observed_container::ObservedContainer, plan::joins_host};
 
-/// The pauses between two looks at the ports of a ready member. They begin again after each change.
+/// The pauses between two looks at the ports of a ready member. They grow also while the ports change, because each change is
+/// written to the store.
 const LOOK_BACKOFF: ExponentialBackoff =
     ExponentialBackoff { first: Duration::from_millis(100), max: Duration::from_secs(5) };
 
@@ -34,7 +35,7 @@ pub(super) struct MemberPorts {
     /// The ports from the first assignment. Later assignments may include the ports of a newly elected leader.
     awaited: Vec<u32>,
     listening: RefCell<Vec<u32>>,
-    unchanged_looks: Cell<u32>,
+    looks: Cell<u32>,
 }
 
 impl MemberPorts {
@@ -54,13 +55,17 @@ impl MemberPorts {
         self.listening.borrow().clone()
     }
 
+    fn next_pause(&self) -> Duration {
+        LOOK_BACKOFF.delay(self.looks.get().saturating_add(1))
+    }
+
     /// Returns whether the ports have changed.
     fn record(&self, ports: &BTreeSet<u32>) -> bool {
         let ports = Vec::from_iter(ports.iter().copied().take(PORTS_MAX));
         let has_changed = *self.listening.borrow() != ports;
 
         self.listening.replace(ports);
-        self.unchanged_looks.update(|looks| if has_changed { 0 } else { looks.saturating_add(1) });
+        self.looks.update(|looks| looks.saturating_add(1));
         has_changed
     }
 }
@@ -96,8 +101,7 @@ impl TaskContainer {
         }
 
         loop {
-            sleep(LOOK_BACKOFF.delay(self.member_ports.unchanged_looks.get().saturating_add(1)))
-                .await;
+            sleep(self.member_ports.next_pause()).await;
 
             // A program that is about to end closes its ports, and its successor needs to know them.
             let ports = self.listening_ports().await.filter(|ports| !ports.is_empty());
@@ -114,5 +118,21 @@ impl TaskContainer {
         let listeners = listeners_of(self.main_process.current()?.identity.pid).await.ok()?;
 
         Some(listeners.iter().map(|listener| listener.port().into()).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn member_whose_ports_keep_changing_is_reported_seldom() {
+        let ports = MemberPorts::default();
+
+        for port in 1..=10 {
+            assert!(ports.record(&[port].into()));
+        }
+
+        assert_eq!(ports.next_pause(), LOOK_BACKOFF.max);
     }
 }
