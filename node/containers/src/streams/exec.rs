@@ -188,15 +188,16 @@ pub(crate) async fn await_state(
     }
 }
 
-/// Fails silently, because the command may just have ended.
+/// A failure is only logged, because the command may just have ended.
 async fn resize(engine: &Engine, id: &str, size: TerminalSize) {
     let [height, width] =
         [size.rows, size.columns].map(|count| u16::try_from(count).unwrap_or(u16::MAX));
     let size = ResizeExecOptions { height, width };
-    engine
-        .call(CALL_TIMEOUT, |docker| async move { docker.resize_exec(id, size).await })
-        .await
-        .ok();
+    let call = |docker: Docker| async move { docker.resize_exec(id, size).await };
+
+    if let Err(error) = engine.call(CALL_TIMEOUT, call).await {
+        tracing::info!(%error, "terminal of a command not resized");
+    }
 }
 
 /// Writes the input until it ends, or the engine closes the connection.
