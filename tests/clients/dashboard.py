@@ -98,6 +98,25 @@ def use_actions(page: Page) -> None:
     shows(page, "#conditions", "active")
 
 
+def aim_while_the_page_changes(browser: Browser, witness: Page) -> None:
+    witness.goto(f"{BASE}/nodes/m1")
+    page = browser.new_page()
+    page.clock.install(time=0)
+    page.goto(URL)
+    page.goto(witness.url)
+    page.clock.pause_at(3600)
+
+    page.mouse.move(10, 10)
+    swarmctl("node update m1 --label-add aimed=yes")
+    shows(witness, "main", "aimed")
+    page.wait_for_timeout(1000)
+    expect(page.locator("main")).not_to_contain_text("aimed")
+
+    page.clock.resume()
+    shows(page, "main", "aimed")
+    page.close()
+
+
 def read_on_a_phone_without_scripts(browser: Browser) -> None:
     page = browser.new_page(java_script_enabled=False, color_scheme="dark", viewport={"width": 375, "height": 700})
     page.goto(URL)
@@ -157,6 +176,7 @@ def main() -> None:
         deploy(page)
         follow_failed_update(page)
         use_actions(page)
+        aim_while_the_page_changes(browser, page)
         read_on_a_phone_without_scripts(browser)
         lose_leader(page)
         # The console also has every violation of the content security policy.

@@ -64,8 +64,8 @@ fn sortable(time: Timestamp) -> String {
     format!("{}.{:09}Z ", second.trim_end_matches('Z'), time.nanos)
 }
 
-/// Writes output, with one call for neighbours of the same stream. Returns false if the reader has closed the pipe.
-pub(super) fn write(outputs: impl IntoIterator<Item = LogOutput>) -> Result<bool, Error> {
+/// Joins neighbours of the same stream, because each write is a system call.
+fn join_neighbours(outputs: impl IntoIterator<Item = LogOutput>) -> Vec<LogOutput> {
     let mut joined = Vec::<LogOutput>::new();
     for (stream, bytes) in outputs {
         match joined.last_mut() {
@@ -73,8 +73,12 @@ pub(super) fn write(outputs: impl IntoIterator<Item = LogOutput>) -> Result<bool
             Some(_) | None => joined.push((stream, bytes)),
         }
     }
+    joined
+}
 
-    for (stream, bytes) in joined {
+/// Writes output. Returns false if the reader has closed the pipe.
+pub(super) fn write(outputs: impl IntoIterator<Item = LogOutput>) -> Result<bool, Error> {
+    for (stream, bytes) in join_neighbours(outputs) {
         let has_reader = match stream {
             LogStream::Stderr => raw::to_stderr(&bytes)?,
             LogStream::Stdout | LogStream::Unknown => raw::to_stdout(&bytes)?,
@@ -84,4 +88,19 @@ pub(super) fn write(outputs: impl IntoIterator<Item = LogOutput>) -> Result<bool
         }
     }
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neighbours_of_one_stream_are_joined_and_the_order_is_kept() {
+        let out = |text: &str| (LogStream::Stdout, text.as_bytes().to_vec());
+        let err = |text: &str| (LogStream::Stderr, text.as_bytes().to_vec());
+
+        let joined = join_neighbours([out("a"), out("b"), err("c"), out("d")]);
+
+        assert_eq!(joined, [out("ab"), err("c"), out("d")]);
+    }
 }

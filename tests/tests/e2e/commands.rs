@@ -133,7 +133,8 @@ fn settings_of_the_cluster_change_one_at_a_time() {
     let before = json(&daemon, "cluster inspect default");
     let id = daemon.swarmctl("cluster update default --taskhistory 3 --log-driver json-file");
     assert_eq!(id.trim(), before["cluster"]["id"]);
-    daemon.swarmctl("cluster update default --rotate-join-token worker");
+    let rotation = daemon.run("cluster update default --rotate-join-token worker");
+    assert_eq!(String::from_utf8_lossy(&rotation.stderr), "The cluster has the new settings.\n");
     let after = json(&daemon, "cluster inspect default");
     let (before, after) = (&before["cluster"], &after["cluster"]);
     assert_eq!(after["spec"]["orchestration"]["task_history_retention_limit"], 3);

@@ -19,7 +19,6 @@ use project_plan::{Cluster, Fault};
 use protocol::{
     finding::{Finding, FindingCode},
     id::NodeId,
-    objects::Resource,
     swarm::{
         CommandStep, DiscardLogsRequest, ExecStart, ProjectCommand, RemoveLocalVolumeRequest,
         StopManner, VolumeCopy,
@@ -63,8 +62,7 @@ pub(super) struct LeaderCluster {
     began: Instant,
     /// The index of the log up to which `await_change` has reported changes.
     reported_index: Cell<u64>,
-    /// The stored form of the command that was last found current. Decoding it for each step would take quadratic time.
-    checked_form: RefCell<Option<Arc<Resource>>>,
+    checked_form: RefCell<progress::CheckedForm>,
 }
 
 impl LeaderCluster {
@@ -139,13 +137,7 @@ impl LeaderCluster {
         let command = self.command.clone();
         let checked = self.checked_form.borrow().clone();
         let written = self.store.transact(move |tx| {
-            let form = progress::stored_form(tx, &command);
-            let is_checked =
-                checked.zip(form.as_ref()).is_some_and(|(old, new)| Arc::ptr_eq(&old, new));
-            if !is_checked {
-                progress::check_current(tx, &command)?;
-            }
-
+            let form = checked.check_again(tx, &command)?;
             let value = change(tx, &command).map_err(|error| fault_of(&error))?;
             Ok::<_, Fault>((value, form))
         });

@@ -61,7 +61,7 @@ impl MountPlanner<'_> {
     /// Says why a service has a home, as the end of a sentence.
     pub(super) fn reason_for_home(&self, spec: &ServiceSpec) -> &'static str {
         if self.namespace_group(spec).is_some() {
-            "with the services that share its network"
+            "with the services that share its network or another namespace"
         } else if self.joins_engine_network(spec) {
             "because the Docker engine of that node has its external network"
         } else if self.runs_beside_traefik(spec) {

@@ -45,7 +45,7 @@ fn blank_servers_become_a_cluster_with_backups_and_are_upgraded() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn missing_wireguard_stops_the_installation_and_a_repetition_uploads_nothing() {
     let machines = Machines::start(Version::UnderTest);
     machines.offer_daemon_without_wireguard();
@@ -62,6 +62,18 @@ fn missing_wireguard_stops_the_installation_and_a_repetition_uploads_nothing() {
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features engine")]
+fn server_whose_docker_hangs_is_refused() {
+    let mut machines = Machines::without_servers(Version::UnderTest);
+    machines.boot(&["a"]);
+    // This `timeout` reports a timeout without the wait of 20 s.
+    let install_timeout = "echo 'exit 124' >/srv/timeout; chmod +x /srv/timeout; PATH=/srv:$PATH";
+    machines.run_at_each_login("a", install_timeout);
+
+    assert_has(&machines.refused("swarmctl node add root@a"), "its Docker has not answered");
+}
+
+#[test]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn backup_is_restored_on_an_installed_server_to_which_others_are_added() {
     let machines = Machines::start(Version::UnderTest);
     let lost = Daemon::start();

@@ -48,12 +48,28 @@ pub(crate) fn check_current(view: &View, command: &ProjectCommand) -> Result<(),
     }
 }
 
-/// Returns the stored form of a command, which stays the same object until the command is written.
-pub(crate) fn stored_form(view: &View, command: &ProjectCommand) -> Option<Arc<Resource>> {
-    let key = commands::key(&command.project, &command.id);
-    let (_, resource) = view.states::<ProjectCommand>(&key).find(|(found, _)| *found == key)?;
+/// The stored form of a command that was found current. It stays the same object until the command is written.
+#[derive(Clone, Default)]
+pub(crate) struct CheckedForm(Option<Arc<Resource>>);
 
-    Some(resource.clone())
+impl CheckedForm {
+    /// Does [`check_current`] unless the command is stored as it was. Decoding it for each step would take quadratic time.
+    pub(crate) fn check_again(
+        self,
+        view: &View,
+        command: &ProjectCommand,
+    ) -> Result<Self, Interruption> {
+        let key = commands::key(&command.project, &command.id);
+        let stored = view.states::<ProjectCommand>(&key).find(|(found, _)| *found == key);
+        let form = stored.map(|(_, resource)| resource.clone());
+
+        let is_unchanged =
+            matches!((&self.0, &form), (Some(old), Some(new)) if Arc::ptr_eq(old, new));
+        if !is_unchanged {
+            check_current(view, command)?;
+        }
+        Ok(Self(form))
+    }
 }
 
 /// Stores a command that has begun a stage, or has ended.

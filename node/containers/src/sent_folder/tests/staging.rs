@@ -2,8 +2,17 @@
 
 use std::{fs, io::ErrorKind, os::unix::fs::MetadataExt};
 
+use rustix::fs::{XattrFlags, getxattr, setxattr};
+use tempfile::TempDir;
+
 use super::{TestVolume, layer};
-use crate::sent_folder::staging::check_room;
+use crate::{
+    engine::confinement::Confinement,
+    sent_folder::{
+        staging::check_room,
+        volume_files::{NewAccess, VolumeFiles},
+    },
+};
 
 const OLD: &str = "a=1 b=1 same=1";
 const NEW: &str = "a=2 b=2 same=1";
@@ -83,4 +92,35 @@ fn only_the_changed_files_need_room() {
 
     assert!(check_room(&layer, is_changed, 4).is_ok());
     assert_eq!(check_room(&layer, is_changed, 3).unwrap_err().kind(), ErrorKind::StorageFull);
+}
+
+#[test]
+fn staged_file_gets_the_access_list_that_its_folder_passes_on() {
+    /// Version 2, with entries for the owner, the user 4321, the group, the mask and the others.
+    const LIST: &[u8] = b"\x02\0\0\0\
+        \x01\0\x06\0\xff\xff\xff\xff\x02\0\x04\0\xe1\x10\0\0\x04\0\x04\0\xff\xff\xff\xff\
+        \x10\0\x04\0\xff\xff\xff\xff\x20\0\x04\0\xff\xff\xff\xff";
+    let volume = prepared_volume();
+    setxattr(volume.data(), "system.posix_acl_default", LIST, XattrFlags::empty()).unwrap();
+
+    volume.start("web", NEW);
+
+    let mut list = [0; LIST.len()];
+    getxattr(volume.data().join("a"), "system.posix_acl_access", &mut list[..]).unwrap();
+    let entry_of_user = 12..20;
+    assert_eq!(list[entry_of_user.clone()], LIST[entry_of_user]);
+}
+
+#[test]
+fn file_that_is_staged_on_another_file_system_is_copied() {
+    let volume = TestVolume::filled_with(OLD);
+    let elsewhere = TempDir::new_in("/dev/shm").unwrap();
+    let staged = elsewhere.path().join("0");
+    fs::write(&staged, "2").unwrap();
+    let access = NewAccess { owner: Confinement::default().host_owner(0, 0), mode: 0o640 };
+
+    VolumeFiles::open(&volume.data()).unwrap().move_in(&staged, b"a", access).unwrap();
+
+    assert_eq!(volume.files(), "a=2 b=1 same=1");
+    assert_eq!(volume.data().join("a").metadata().unwrap().mode() & 0o777, 0o640);
 }

@@ -1,7 +1,7 @@
 //! What the spec of a service may claim.
 
 use protocol::{
-    compose_container::{CONTAINER_NAME_LABEL, PROJECT_LABEL},
+    compose_container::{CONTAINER_NAME_LABEL, ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_KEY_LABEL},
     swarm::{
         ChangeRequest, ComposeService, DeploymentChange, PrepareRequest, RunOptions, StackService,
         StartRunRequest, change_request::Change,
@@ -100,6 +100,20 @@ fn container_name_of_another_project_cannot_be_taken() {
 
     world.write(|tx| create_service(tx, named(spec("law", "db"))));
     world.assert_refuses(named(new_service()), "take the container name postgres");
+}
+
+#[test]
+fn name_of_a_replica_of_another_project_cannot_be_taken() {
+    let mut foreign = spec("law", "db");
+    let labels = [(PROJECT_LABEL, "law"), (SERVICE_KEY_LABEL, "db"), (ONE_OFF_LABEL, "False")];
+    container(&mut foreign).labels.extend(labels.map(|(key, value)| (key.into(), value.into())));
+    let mut world = World::new();
+    world.write(|tx| create_service(tx, foreign));
+
+    let mut named = new_service();
+    container(&mut named).labels.insert(CONTAINER_NAME_LABEL.into(), "law-db-2".into());
+
+    world.assert_refuses(named, "take the container name law-db-2");
 }
 
 #[test]

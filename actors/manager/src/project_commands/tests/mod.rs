@@ -1,5 +1,7 @@
 //! Tests of the submission of commands, and of their writes. The story `commands` of the simulation covers the loop.
 
+mod large_projects;
+
 use actors_state::store::{Transaction, View};
 use prost::Message;
 use prost_types::Timestamp;
@@ -241,6 +243,19 @@ fn later_start_takes_only_its_service_out_of_an_unfinished_stop() {
 }
 
 #[test]
+fn command_is_compared_again_only_after_it_was_written() {
+    let mut rig = CommandRig::new();
+    let stopping = rig.submit(stop(), &["db", "web"]).unwrap();
+    let checked = progress::CheckedForm::default().check_again(&rig.view, &stopping).unwrap();
+
+    let without_stages = ProjectCommand { stages: Vec::new(), ..stopping.clone() };
+    assert!(checked.clone().check_again(&rig.view, &without_stages).is_ok());
+
+    rig.submit(start(), &["web"]).unwrap();
+    assert!(checked.check_again(&rig.view, &stopping).is_err());
+}
+
+#[test]
 fn two_stops_do_not_conflict() {
     let mut rig = CommandRig::new();
     let earlier = rig.submit(stop(), &["web"]).unwrap();
@@ -378,69 +393,6 @@ fn only_restart_goes_on_beside_an_older_manager() {
     assert!(rig.submit(stop(), &["web"]).unwrap_err().to_string().contains("manager old runs"));
     let restart = StartVerb { is_restart: true, ..Default::default() };
     rig.submit(Verb::Start(restart), &["web"]).unwrap();
-}
-
-#[test]
-fn project_that_outgrows_the_record_stops_in_parts() {
-    let mut rig = CommandRig::new();
-    let services = rig.outgrow_the_record();
-    let request = CommandRequest { services, ..rig.request(stop(), &[]) };
-
-    assert_eq!(rig.run_in_parts(request), 3);
-    assert!(rig.view.services().all(|service| service.spec.is_stopped()));
-}
-
-#[test]
-fn tasks_on_a_lost_node_do_not_hold_up_the_parts_of_a_stop() {
-    let mut rig = CommandRig::new();
-    let services = rig.outgrow_the_record();
-    let ids = Vec::from_iter(rig.view.services().map(|service| service.id.clone()));
-    for service_id in ids {
-        let id = format!("of-{service_id}").into();
-        let mut task = Task { id, service_id, node_id: "gone".into(), ..Default::default() };
-        task.status.state = TaskState::RUNNING;
-        rig.write(|tx| tx.create(task)).unwrap();
-    }
-    let request = CommandRequest { services, ..rig.request(stop(), &[]) };
-
-    assert_eq!(rig.run_in_parts(request), 3);
-}
-
-#[test]
-fn project_that_outgrows_the_record_goes_down_in_parts() {
-    let mut rig = CommandRig::new();
-    rig.outgrow_the_record();
-    let verb = RemoveVerb { scope: Scope::WholeProject.into(), ..Default::default() };
-    // With a timeout, each service is first stopped, and then removed.
-    let manner = Some(StopManner { grace_seconds: Some(1), is_kill: false });
-    let request = CommandRequest { manner, ..rig.request(Verb::Remove(verb), &[]) };
-
-    assert_eq!(rig.run_in_parts(request), 5);
-    assert_eq!(rig.view.services().count(), 0);
-}
-
-#[test]
-fn deletion_of_volumes_is_never_done_in_parts() {
-    let mut rig = CommandRig::new();
-    rig.outgrow_the_record();
-    let request = rig.down_with_volumes();
-
-    let refusal = rig.plan(&request).err().unwrap().to_string();
-
-    assert!(refusal.contains("first remove the services"), "{refusal}");
-}
-
-#[test]
-fn restart_that_outgrows_the_record_is_refused() {
-    let mut rig = CommandRig::new();
-    let services = rig.outgrow_the_record();
-    let request = CommandRequest { services, ..rig.request(restart(), &[]) };
-
-    let Err(Error::FailedPrecondition(text)) = rig.plan(&request) else {
-        panic!("the command must be refused")
-    };
-
-    assert!(text.contains("name fewer services"), "{text}");
 }
 
 #[test]
