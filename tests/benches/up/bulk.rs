@@ -28,7 +28,11 @@ struct Job {
     peer: &'static str,
 }
 
-const JOBS: [Job; 4] = [
+/// Packs the volume while it is in use, and flushes the archive as an export does.
+const TAR: &str =
+    "tar -cf copy -C $(docker volume inspect -f '{{.Mountpoint}}' bulk_data) .; sync copy";
+
+const JOBS: [Job; 5] = [
     Job {
         what: "cp of 400 MB into a container",
         ours: "swarmctl cp large printer:/data/",
@@ -42,10 +46,16 @@ const JOBS: [Job; 4] = [
         peer: "docker cp bulk-printer-1:/data/large copy",
     },
     Job {
-        what: "volume export of 400 MB",
+        what: "volume export --live of 400 MB",
+        ours: "swarmctl volume export --live bulk_data --output copy",
+        peer_name: "tar",
+        peer: TAR,
+    },
+    Job {
+        what: "volume export of 400 MB, which first makes a consistent copy",
         ours: "swarmctl volume export bulk_data --output copy",
         peer_name: "tar",
-        peer: "tar -cf copy -C $(docker volume inspect -f '{{.Mountpoint}}' bulk_data) .",
+        peer: TAR,
     },
     Job {
         what: "logs of 200,000 lines",

@@ -23,6 +23,11 @@ pub(crate) const PLAIN_SITE: &str = "services: {}";
 pub(crate) const CHECKED_SITE: &str =
     "services: {web: {healthcheck: {test: busybox wget -qO- 127.0.0.1, interval: 5s}}}";
 
+/// The same project, whose database has no volume.
+pub(crate) const CHECKED_SITE_WITHOUT_DATA: &str = "services:
+    web: {healthcheck: {test: busybox wget -qO- 127.0.0.1, interval: 5s}}
+    db: {volumes: !reset []}";
+
 const COMPOSE_HOST: usize = 1;
 const VISITOR_HOST: usize = 2;
 
@@ -37,7 +42,12 @@ const REST: Duration = Duration::from_secs(1);
 /// Takes a step, and returns the time that counts.
 type Step = fn(&Server<'_>) -> Duration;
 
-const STEPS: [(&str, Step); 9] = [
+pub(crate) const FIRST_UP: [(&str, Step); 1] = [("first up, until it returns", |server| {
+    server.set_variables(1, "5s");
+    server.time("up -d --wait")
+})];
+
+pub(crate) const STEPS: [(&str, Step); 9] = [
     ("first up, until the site answers", |server| server.time_arrival(1)),
     ("changed variable, until the new version answers", |server| server.time_arrival(2)),
     // Compose looks at the health of a dependency only after half a second.
@@ -53,7 +63,7 @@ const STEPS: [(&str, Step); 9] = [
     ("down", |server| server.time("down")),
 ];
 
-struct Server<'a> {
+pub(crate) struct Server<'a> {
     hosts: &'a Hosts,
     host: usize,
     program: &'static str,
@@ -61,7 +71,7 @@ struct Server<'a> {
 }
 
 /// Compares the steps. `overrides` is the text of an override file.
-pub(crate) fn compare_steps(overrides: &str) {
+pub(crate) fn compare_steps(steps: &[(&str, Step)], overrides: &str) {
     let hosts = Hosts::start(1);
     let folder = tempfile::tempdir().expect("a folder");
     fs::write(folder.path().join("compose.yml"), include_str!("daily.yml")).expect("a file");
@@ -69,9 +79,9 @@ pub(crate) fn compare_steps(overrides: &str) {
     let ours = Server { hosts: &hosts, host: MANAGER, program: "swarmctl", folder: folder.path() };
     let compose = Server { host: COMPOSE_HOST, program: "docker-compose", ..ours };
 
-    let mut rounds = STEPS.map(|_| Vec::new());
+    let mut rounds = Vec::from_iter(steps.iter().map(|_| Vec::new()));
     for _ in 0..ROUNDS {
-        for ((_, step), of_step) in STEPS.iter().zip(&mut rounds) {
+        for ((_, step), of_step) in steps.iter().zip(&mut rounds) {
             of_step.push(Round { ours: ours.take(*step), peer: compose.take(*step) });
         }
 
@@ -79,7 +89,7 @@ pub(crate) fn compare_steps(overrides: &str) {
         compose.time("down --volumes");
     }
 
-    for ((name, _), of_step) in STEPS.iter().zip(rounds) {
+    for ((name, _), of_step) in steps.iter().zip(rounds) {
         print_median(name, "Compose", of_step);
     }
 }

@@ -1,6 +1,6 @@
 //! Compares `swarmctl up` on three hosts with `docker-compose up` on one, and pushes a large image.
 //! `cargo bench -p tests --bench up` prints the figures, or those of the parts that its arguments
-//! name: `daily`, `daily-checked`, `bulk`, `edit`, `unchanged` and `large`. It needs root, Docker Engine, `docker-compose`
+//! name: `daily`, `daily-checked`, `first`, `bulk`, `edit`, `unchanged` and `large`. It needs root, Docker Engine, `docker-compose`
 //! and `rsync`.
 
 mod bulk;
@@ -26,7 +26,7 @@ use std::{
 use common::binary;
 use hosts::{Hosts, IMAGE};
 
-const PARTS: [&str; 6] = ["daily", "daily-checked", "bulk", "edit", "unchanged", "large"];
+const PARTS: [&str; 7] = ["daily", "daily-checked", "first", "bulk", "edit", "unchanged", "large"];
 
 const NODES: usize = 3;
 const ROUNDS: usize = 5;
@@ -198,11 +198,17 @@ fn main() {
     let is_wanted = |part: &str| parts.is_empty() || parts.iter().any(|wanted| wanted == part);
 
     if is_wanted("daily") {
-        daily::compare_steps(daily::PLAIN_SITE);
+        daily::compare_steps(&daily::STEPS, daily::PLAIN_SITE);
     }
     if is_wanted("daily-checked") {
         println!("With a health check of the site:");
-        daily::compare_steps(daily::CHECKED_SITE);
+        daily::compare_steps(&daily::STEPS, daily::CHECKED_SITE);
+    }
+    if is_wanted("first") {
+        println!("With a health check of the site, and a new volume of the database:");
+        daily::compare_steps(&daily::FIRST_UP, daily::CHECKED_SITE);
+        println!("The same without the volume:");
+        daily::compare_steps(&daily::FIRST_UP, daily::CHECKED_SITE_WITHOUT_DATA);
     }
     if is_wanted("bulk") {
         bulk::compare_jobs();
