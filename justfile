@@ -45,6 +45,14 @@ test:
 test-long +programs:
     cargo test --workspace --features tests/engine,tests/injected-bugs --no-fail-fast "$@" -- --ignored $(.ci/long-tests)
 
+# The long end-to-end tests of containers and projects.
+test-long-containers:
+    {{engine_tests}} -- --ignored $(.ci/skip-flags) containers::
+
+# The other long end-to-end tests.
+test-long-others:
+    {{engine_tests}} -- --ignored $(.ci/long-tests) --skip containers::
+
 # The data of all releases, and the upgrade from the programs of the last one. Needs root and Docker.
 test-released:
     #!/usr/bin/env bash

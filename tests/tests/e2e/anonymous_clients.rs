@@ -259,7 +259,7 @@ fn expired_certificate_can_only_be_renewed() {
 
 /// All machines were off until their certificates had expired, so none could be renewed in time.
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn swarm_whose_certificates_have_all_expired_comes_back() {
     swarm_without_valid_certificates_comes_back(-2 * HOUR);
 }

@@ -121,7 +121,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn three_locked_managers_restart_wait_and_lead() {
     let mut swarm = Swarm::on(["m1", "m2"].map(lasting).into());
     let (folder, first) = (tempfile::tempdir().expect("a folder"), &swarm.managers[0]);

@@ -106,7 +106,7 @@ impl OldServer {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs restic: --features engine")]
+#[ignore = "long, and needs restic: --include-ignored"]
 fn timer_ends_after_the_first_complete_backup_with_every_dump() {
     let server = OldServer::start("DUMPS[new.sql]='pg_dump -h db.internal'");
     server.run("bin/systemctl enable swarm-backup.timer");
@@ -136,7 +136,7 @@ fn timer_ends_after_the_first_complete_backup_with_every_dump() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs restic: --features engine")]
+#[ignore = "long, and needs restic: --include-ignored"]
 fn disabled_timer_imports_nothing_and_another_destination_stays() {
     let server = OldServer::start(DUMP);
     eventually("two looks at the timer", || {

@@ -201,7 +201,7 @@ fn locked_manager_keeps_the_unlock_key_whose_entry_was_lost() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn one_of_three_managers_joins_again_instead_of_a_repair() {
     let mut swarm = Swarm::of(3);
     write_configs(&swarm.managers[0]);
@@ -247,7 +247,7 @@ fn last_of_three_managers_is_repaired_into_a_cluster_of_its_own() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn managers_that_a_repair_has_left_out_no_longer_count() {
     let (mut swarm, _report) = repair_last_of_three();
     let last = &mut swarm.managers[2];

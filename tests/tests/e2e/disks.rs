@@ -45,7 +45,7 @@ fn mount(options: &[&str], at: &Path) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn full_disk_ends_the_daemon_without_losing_data() {
     let mut daemon = Daemon::idle();
     let mounted = Mounted::new(&daemon.state());
@@ -180,7 +180,7 @@ fn read_only_disk_is_reported() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn manager_with_a_full_disk_fails_autolock_and_counts_lost_audit_lines() {
     let mut swarm = Swarm::of(1);
     let mut follower = Daemon::at(Place { metrics: true, ..Place::here("m2") });

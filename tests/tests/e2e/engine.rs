@@ -59,7 +59,7 @@ fn check_lasting(daemons: &[Daemon]) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn docker_works_as_worker_manager_and_leader() {
     let engine = Engine::start();
     let mut swarm = Swarm::on(vec![lasting("m1")]);
@@ -194,7 +194,7 @@ fn managers_of_both_kinds_follow_the_keys_of_the_other() {
 
 /// The manager must start as the same member, because the engine alone has no quorum to remove it.
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn manager_that_exits_before_its_first_log_file_remains_the_same_member() {
     let engine = Engine::start();
     engine.found();
@@ -220,7 +220,7 @@ fn manager_that_exits_before_its_first_log_file_remains_the_same_member() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn manager_joins_a_docker_group_whose_log_is_compacted() {
     let mut engine = Engine::start();
     engine.found();

@@ -120,7 +120,7 @@ fn damaged_archive_is_refused(manager: &Daemon, folder: &Path) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn image_reaches_every_manager_and_survives_a_demotion_and_a_restore() {
     let mut swarm = Swarm::on(["m1", "m2", "m3"].map(lasting).into());
     let folder = tempfile::tempdir().unwrap();

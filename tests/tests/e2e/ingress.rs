@@ -96,7 +96,7 @@ fn create(manager: &Daemon, folder: &Path, flags: &str) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn web_service_answers_on_every_node_during_an_update() {
     // The last machine has the clients.
     let network = Network::of(5);

@@ -219,7 +219,7 @@ impl Drop for LogFollower {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn followed_logs_lose_and_repeat_no_line_when_the_leader_is_killed() {
     let mut swarm = Swarm::on(["m1", "m2", "m3"].map(lasting).into());
     let _worker = swarm.worker(Place::here("w1"));

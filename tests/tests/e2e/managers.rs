@@ -244,7 +244,7 @@ fn a_manager_that_was_killed_comes_back_at_another_address() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn managers_with_new_addresses_reconnect_with_one_join_address() {
     let mut swarm = Swarm::of(3);
     let ids: Vec<_> = swarm.managers.iter().map(swarm::node_id).collect();

@@ -29,7 +29,7 @@ fn await_demotion(daemon: &Daemon) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn managers_are_added_and_removed_while_clients_write() {
     let mut swarm = Swarm::of(3);
     let writer = Writer::start("s", swarm.running());
@@ -83,7 +83,7 @@ fn managers_are_added_and_removed_while_clients_write() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn demoted_manager_can_be_promoted_again() {
     let mut swarm = Swarm::of(3);
     let leader = swarm.await_reachable(3);

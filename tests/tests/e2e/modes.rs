@@ -69,7 +69,7 @@ fn global_services_run_on_every_node_that_may_run_them() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn job_completes_exactly_its_completions_while_both_workers_are_killed() {
     let (total, argument) = (100, "0.5100811");
     let swarm = attentive();

@@ -80,7 +80,7 @@ fn check_tasks_are_shown_as_lost(manager: &Daemon, node_id: &str) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn nodes_change_their_roles_and_leave_while_services_run() {
     let argument = 100_621;
     let mut swarm = attentive();
@@ -198,7 +198,7 @@ impl Spread<'_> {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn nodes_are_paused_drained_labelled_and_removed_while_services_run() {
     let swarm = attentive();
     let [one, mut two] = ["w1", "w2"].map(|name| swarm.worker(Place::here(name)));
@@ -273,7 +273,7 @@ fn join_again(node: &mut Daemon, manager: &Daemon, role: &str) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn removed_nodes_stop_their_tasks_and_join_again() {
     let argument = 100_624;
     let mut swarm = Swarm::on(["m1", "m2", "m3"].map(lasting).into());

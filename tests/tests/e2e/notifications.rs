@@ -114,7 +114,7 @@ fn only_an_admin_sets_and_sees_urls_that_work() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn power_cut_of_the_leader_brings_one_message_and_its_return_another() {
     let mut swarm = Swarm::on(["m1", "m2", "m3"].map(lasting).into());
     let chat = Chat::start();

@@ -66,7 +66,7 @@ impl Context {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn roles_limit_what_operators_read_and_change_also_through_a_follower() {
     let swarm = Swarm::of(2);
     let (manager, folder) = (&swarm.managers[0], tempfile::tempdir().expect("a folder"));
@@ -128,7 +128,7 @@ fn roles_limit_what_operators_read_and_change_also_through_a_follower() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn operator_survives_lost_managers_and_root_rotations_until_it_is_removed() {
     let mut swarm = Swarm::on(["m1", "m2", "m3"].map(lasting).into());
     let folder = tempfile::tempdir().expect("a folder");

@@ -46,7 +46,7 @@ fn start_as_packaged(place: Place) -> Daemon {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn managers_that_a_forced_recovery_removes_set_their_locked_logs_aside() {
     let mut swarm = Swarm::on(["m1", "m2", "m3"].map(lasting).into());
     let folder = tempfile::tempdir().expect("a folder");
@@ -93,7 +93,7 @@ fn demotion_after_a_forced_recovery_says_how_to_keep_the_log() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn manager_without_a_leader_gives_its_key_and_a_backup_and_leaves_while_locked() {
     let mut swarm = Swarm::of(2);
     let other = swarm.managers.remove(0);
@@ -150,7 +150,7 @@ fn join_as_printed(worker: &Daemon, manager: &Daemon) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn packaged_nodes_follow_a_restore_and_a_newer_worker_joins_again() {
     let swarm = Swarm::of(1);
     let lost_manager = &swarm.managers[0];

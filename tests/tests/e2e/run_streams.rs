@@ -25,7 +25,7 @@ fn run_of_a_process_has_exact_streams() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn run_of_a_container_has_exact_streams() {
     let engine = Engine::isolated();
     let mut manager = Daemon::at(Place { engine: engine.host(), ..Place::here("node-1") });

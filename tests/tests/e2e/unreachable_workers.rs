@@ -22,7 +22,7 @@ use crate::{
 };
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn isolated_worker_is_replaced_and_stops_its_tasks_when_it_reconnects() {
     let argument = 100_611;
     let network = Network::of(3);

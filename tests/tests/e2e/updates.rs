@@ -87,7 +87,7 @@ pub(crate) fn check_pace(manager: &Daemon, service: &str, parallelism: usize, de
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn killed_leader_changes_neither_order_nor_pace_of_an_update() {
     let (old, new) = (100_701, 100_702);
     let mut swarm = Swarm::of(3);
@@ -123,7 +123,7 @@ fn failed_update(daemon: &Daemon, flags: &str) -> String {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn failed_update_pauses_or_returns_to_the_earlier_spec() {
     let (first, second) = (100_711, 100_712);
     let daemon = Daemon::start();

@@ -25,7 +25,7 @@ pub(crate) fn release_missing_volume(manager: &Daemon, service: &str) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn container_never_gets_an_empty_volume_in_place_of_its_data() {
     let folder = tempfile::tempdir().expect("a folder");
     let engine = Engine::isolated();

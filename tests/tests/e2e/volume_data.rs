@@ -212,7 +212,7 @@ fn import_takes_only_a_whole_archive_into_a_new_volume(
 }
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn data_that_stays_behind_is_reported_everywhere() {
     let swarm = Swarm::on(vec![Place { metrics: true, ..Place::here("m1") }]);
     let folder = tempfile::tempdir().expect("a folder");

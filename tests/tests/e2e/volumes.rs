@@ -136,7 +136,7 @@ fn removal_names_the_remaining_volume(manager: &Daemon) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn cluster_volume_follows_its_task_while_plugins_and_daemons_are_killed() {
     let storage = Storage::new();
     let place = |name| Place { csi_plugin: Some(storage.flag(name)), ..fleet::lasting(name) };

@@ -174,7 +174,7 @@ fn move_managers(swarm: &mut Swarm) -> Vec<String> {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn worker_finds_moved_managers_with_a_join_address() {
     let mut swarm = Swarm::of(3);
     let mut worker = swarm.worker(Place::here("w1"));
@@ -207,7 +207,7 @@ fn worker_finds_moved_managers_with_a_join_address() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn service_has_exactly_its_tasks_after_the_leader_is_killed_while_it_grows() {
     let argument = 100_603;
     let mut swarm = Swarm::on(["m1", "m2", "m3"].map(lasting).into());

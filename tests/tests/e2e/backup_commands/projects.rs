@@ -16,7 +16,7 @@ use crate::{
 };
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn project_goes_back_to_the_snapshot_that_the_user_selects() {
     let scene =
         Scene { manager: &Daemon::start(), folder: &tempfile::tempdir().expect("a folder") };
@@ -155,7 +155,7 @@ fn restore_outlives_its_client_and_the_leader() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn volume_stays_left_out_by_day_although_writers_are_only_stopped() {
     let scene =
         Scene { manager: &Daemon::start(), folder: &tempfile::tempdir().expect("a folder") };

@@ -13,7 +13,7 @@ fn write_service(machine: &Machine, interval: &str) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn service_is_checked_early_only_with_the_data_that_it_was_healthy_with() {
     let machine = Machine::start();
     write_service(&machine, "2s");

@@ -9,7 +9,7 @@ use crate::{
 };
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn ends_of_containers_reach_the_managers() {
     let engine = Engine::isolated();
     let manager = start(&engine);

@@ -115,7 +115,7 @@ fn images_are_pulled_once_and_with_credentials() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn node_limits_logs_reports_a_full_disk_and_removes_only_its_own_images() {
     let engine = Engine::on_small_disk(&Arc::new(Network::of(1)), 0);
     let manager = start(&engine);

@@ -37,7 +37,7 @@ fn crash(machine: &Machine) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn plain_service_keeps_its_volumes_in_a_crash_and_an_update() {
     let machine = machine_with_database();
     create(&machine, "--update-order start-first");
@@ -57,7 +57,7 @@ fn plain_service_keeps_its_volumes_in_a_crash_and_an_update() {
 
 /// With `prefer`, the container has anonymous volumes, like one that an earlier release has started.
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn next_container_takes_over_the_anonymous_volumes_of_a_running_one() {
     let machine = machine_with_database();
     machine.run("cluster update --sticky prefer --taskhistory 0");
@@ -109,7 +109,7 @@ fn replica_of_a_stack_waits_for_the_node_with_the_volume_of_its_image() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn volume_of_an_image_outlasts_down_until_a_command_empties_it() {
     let machine = machine_with_database();
     let service = "{<<: *quick, image: database, command: sleep 1000, network_mode: none";
@@ -134,7 +134,7 @@ fn volume_of_an_image_outlasts_down_until_a_command_empties_it() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn canary_is_refused_for_kept_volumes_also_after_scaling() {
     let machine = machine_with_database();
     create(&machine, "--replicas 1");

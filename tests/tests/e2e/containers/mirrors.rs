@@ -73,7 +73,7 @@ fn second_snapshot_has_the_changes_and_the_mirror_ends_with_its_volume() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn filling_disk_loses_its_mirror_and_the_nightly_backup_still_only_pauses() {
     let (machine, disk) = deploy();
     let start_time =

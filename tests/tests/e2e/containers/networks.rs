@@ -35,7 +35,7 @@ fn await_server(engine: &Engine, port: u64, hostname: &str) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn containers_of_nodes_that_share_an_engine_get_their_ports_and_networks() {
     let engine = Engine::isolated();
     let swarm = Swarm::on(vec![beside(&engine, "node-1")]);

@@ -47,7 +47,7 @@ fn start_time(machine: &Machine) -> String {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn pause_saves_volumes_folders_and_journals_without_a_restart() {
     let check = "healthcheck: {test: 'true', interval: 200ms, retries: 1}";
     let machine = deploy(&format!("{check}, volumes: [data:/data, ./pg:/pg, ./db:/app/db]"));
@@ -79,7 +79,7 @@ fn exported_number(machine: &Machine, file: &str) -> u64 {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn export_has_the_files_of_one_moment_without_a_restart() {
     let check = "healthcheck: {test: 'true', interval: 5s, retries: 1}";
     let machine = deploy(&format!("{check}, volumes: [data:/data]"));
@@ -104,7 +104,7 @@ fn export_has_the_files_of_one_moment_without_a_restart() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn volume_of_an_outside_container_is_copied_only_with_live() {
     let machine = deploy("volumes: [data:/data]");
     let started = start_time(&machine);
@@ -124,7 +124,7 @@ fn volume_of_an_outside_container_is_copied_only_with_live() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn service_that_must_not_be_paused_is_stopped_with_the_reason() {
     let machine = deploy("volumes: [data:/data]");
 
@@ -145,7 +145,7 @@ fn service_that_must_not_be_paused_is_stopped_with_the_reason() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn data_that_suits_no_pause_is_saved_in_a_stop_with_the_reason() {
     let mut machine = deploy("volumes: [data:/data]");
 
@@ -173,7 +173,7 @@ fn copy_is_discarded_if_another_container_has_run_during_the_pause() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn pause_ends_although_commands_keep_starting_in_the_container() {
     let machine = deploy("volumes: [data:/data]");
     let container = machine.container("web");
@@ -194,7 +194,7 @@ fn pause_ends_although_commands_keep_starting_in_the_container() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn containers_continue_if_the_daemon_is_killed_during_their_pause() {
     let mut machine = deploy("volumes: [data:/data]");
     let container = machine.container("web");
@@ -217,7 +217,7 @@ fn containers_continue_if_the_daemon_is_killed_during_their_pause() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn next_daemon_ends_a_pause_whose_thawer_was_killed_too() {
     let mut machine = deploy("volumes: [data:/data]");
     let container = machine.container("web");
@@ -254,7 +254,7 @@ fn next_daemon_ends_a_pause_whose_thawer_was_killed_too() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn containers_continue_at_the_limit_if_the_daemon_hangs_during_their_pause() {
     let machine = deploy("volumes: [data:/data]");
     let container = machine.container("web");
@@ -282,7 +282,7 @@ fn await_success(command: Child) -> String {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn new_folder_is_not_saved_while_a_container_runs_on_the_old_one() {
     let machine = deploy("volumes: [./pg:/pg]");
     machine.shell("web", "printf rows >/pg/table");

@@ -24,7 +24,7 @@ fn build_app(machine: &Machine, version: &str) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn new_image_renews_only_the_volumes_for_which_it_has_files() {
     let machine = Machine::start();
     build_app(&machine, "1");
@@ -42,7 +42,7 @@ fn new_image_renews_only_the_volumes_for_which_it_has_files() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn path_keeps_its_data_whether_the_file_or_the_image_declares_it() {
     let machine = machine_with_database();
     let deploy = |first: &str, second: &str| {
@@ -93,7 +93,7 @@ fn shell_in_replicas(machine: &Machine, script: &str) -> Vec<String> {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn rollback_renews_the_volume_of_a_replica_that_it_creates_again() {
     let machine = Machine::start();
     for version in ["1", "2"] {
@@ -108,7 +108,7 @@ fn rollback_renews_the_volume_of_a_replica_that_it_creates_again() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn replicas_keep_the_volumes_of_their_image_if_only_their_service_is_removed() {
     let machine = machine_with_database();
     machine
@@ -124,7 +124,7 @@ fn replicas_keep_the_volumes_of_their_image_if_only_their_service_is_removed() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn replica_keeps_the_volume_of_its_image_if_that_of_another_is_deleted() {
     let machine = machine_with_database();
     machine.write_services(&format!("web: {{{QUICK}, image: database, scale: 2}}"));
@@ -140,7 +140,7 @@ fn replica_keeps_the_volume_of_its_image_if_that_of_another_is_deleted() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn replicas_that_were_removed_as_orphans_return_to_the_volumes_of_their_image() {
     let machine = machine_with_database();
     let other = format!("db: {{{QUICK}}}");
@@ -158,7 +158,7 @@ fn replicas_that_were_removed_as_orphans_return_to_the_volumes_of_their_image() 
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn service_keeps_the_volume_of_its_image_in_another_mode() {
     let machine = machine_with_database();
     let deploy = |mode: &str| {
@@ -201,7 +201,7 @@ fn job_keeps_the_volume_of_its_image() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn new_mount_below_a_volume_is_refused_only_over_files() {
     let machine = Machine::start();
     let deploy = |keys: &str| {

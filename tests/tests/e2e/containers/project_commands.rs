@@ -50,7 +50,7 @@ fn await_published_port(machine: &Machine) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn only_a_change_replaces_a_container() {
     let mut machine = Machine::start();
     write_server(&machine, "");
@@ -103,7 +103,7 @@ fn kill_after_first_step(machine: &Machine, verb: &str) -> String {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn leader_finishes_the_command_of_a_killed_client() {
     let machine = Machine::start();
     // As the first process of its container, `sleep` ignores SIGTERM.

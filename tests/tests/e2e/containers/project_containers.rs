@@ -12,7 +12,7 @@ use crate::{
 const SERVER: &str = "<<: *quick, command: httpd -f -h /";
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn containers_have_their_names_mounts_and_networks() {
     let machine = Machine::start();
 
@@ -96,7 +96,7 @@ fn service_follows_the_network_that_it_shares(machine: &Machine) {
 }
 
 #[test]
-#[ignore = "needs a Docker Engine and SWARM_TEST_TRAEFIK: --include-ignored"]
+#[ignore = "long, and needs a Docker Engine and SWARM_TEST_TRAEFIK: --include-ignored"]
 fn traefik_serves_a_project_by_the_labels_of_its_containers() {
     let traefik = env::var("SWARM_TEST_TRAEFIK").expect("SWARM_TEST_TRAEFIK names Traefik");
     let machine = Machine::start();
@@ -145,7 +145,7 @@ fn traefik_serves_a_project_by_the_labels_of_its_containers() {
 }
 
 #[test]
-#[ignore = "needs a Docker Engine and SWARM_TEST_COMPOSE: --include-ignored"]
+#[ignore = "long, and needs a Docker Engine and SWARM_TEST_COMPOSE: --include-ignored"]
 fn stray_commands_of_compose_delete_no_data_and_add_no_unnoticed_writer() {
     let compose = env::var_os("SWARM_TEST_COMPOSE").expect("SWARM_TEST_COMPOSE names Compose");
     let machine = Machine::start();

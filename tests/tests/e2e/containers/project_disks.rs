@@ -40,7 +40,7 @@ const WRITE_ROWS: &str = "printf rows >/data/table; printf index >/state/table";
 const READ_IN_NEW_CONTAINER: &str = "! test -e /old-container && cat /data/table /state/table";
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn up_after_a_repair_finds_the_data_of_a_lost_deployment_and_move() {
     let engine = Engine::isolated();
     let target = Engine::isolated();

@@ -8,7 +8,7 @@ use crate::{docker_engine::IMAGE, volume_data::assert_has};
 const UP: &str = "up --send-files";
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn sent_files_follow_their_folder_and_data_stays() {
     let machine = Machine::start();
 

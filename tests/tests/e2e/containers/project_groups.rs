@@ -25,7 +25,7 @@ fn start_group() -> Machine {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn next_member_stops_only_after_a_slow_one_listens() {
     let machine = start_group();
     write_members(&machine, "date +%s >/started; sleep 4; exec httpd -f -p 2181");

@@ -37,7 +37,7 @@ fn refusal(machine: &Machine, line: &str) -> String {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn folder_that_an_outside_container_writes_to_is_not_mounted() {
     let machine = Machine::start();
     machine.write("pg/rows", "rows");
@@ -63,7 +63,7 @@ fn folder_that_an_outside_container_writes_to_is_not_mounted() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn folder_is_not_mounted_while_its_node_cannot_list_the_containers() {
     let machine = Machine::start();
     machine.write("pg/rows", "rows");
@@ -108,7 +108,7 @@ fn other_repository_with_the_same_folder_name_does_not_replace_a_project() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn missing_variable_empties_no_deployed_value() {
     let machine = Machine::start();
     let environment =
@@ -154,7 +154,7 @@ fn missing_variable_opens_no_port_and_empties_no_file() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn second_replica_of_a_database_is_refused_by_every_interface() {
     let mut machine = start_with_database();
     let socket = machine.manager.socket().with_file_name("docker.sock");
@@ -221,7 +221,7 @@ fn new_replicas_share_a_store_only_with_allow_overlap() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn no_change_takes_the_data_from_a_path_unasked() {
     let machine = Machine::start();
     machine.write_services("db: {<<: *quick}");
@@ -258,7 +258,7 @@ fn mount_rm_leaves_only_the_data_that_it_names() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn disposable_project_leaves_its_data_without_a_flag() {
     let machine = Machine::start();
 
@@ -269,7 +269,7 @@ fn disposable_project_leaves_its_data_without_a_flag() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn automatic_rollback_keeps_a_volume_that_has_got_data() {
     let machine = Machine::start();
     machine.write_services("db: {<<: *quick, environment: [VERSION=1]}, web: {<<: *quick}");
@@ -290,7 +290,7 @@ fn automatic_rollback_keeps_a_volume_that_has_got_data() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn empty_folder_and_file_with_settings_are_unmounted_without_a_flag() {
     let machine = Machine::start();
     machine.write("db.conf", "setting");

@@ -21,7 +21,7 @@ fn started_at(machine: &Machine, service: &str) -> String {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn unhealthy_database_and_member_run_on_with_their_names_and_ports() {
     let machine = Machine::start();
     let write = |group: &str| {
@@ -64,7 +64,7 @@ fn unhealthy_database_and_member_run_on_with_their_names_and_ports() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn unhealthy_database_fails_its_update_and_runs_on() {
     let machine = Machine::start();
     let database = format!("{SERVER}, volumes: [data:/data]");

@@ -46,19 +46,19 @@ fn assert_journal_outlasts_its_containers(up: &str) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn journal_of_a_file_on_the_node_outlasts_its_containers() {
     assert_journal_outlasts_its_containers("up");
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn journal_of_a_sent_file_outlasts_its_containers() {
     assert_journal_outlasts_its_containers("up --send-files");
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn start_gets_the_rows_that_a_run_has_left_in_its_journal() {
     let machine = deploy_with_journal("up");
     machine.write("append", "printf ,run >>/app/db-wal");
@@ -71,7 +71,7 @@ fn start_gets_the_rows_that_a_run_has_left_in_its_journal() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn file_that_an_operator_has_replaced_gets_no_old_journal() {
     let machine = deploy_with_journal("up");
 
@@ -87,7 +87,7 @@ fn file_that_an_operator_has_replaced_gets_no_old_journal() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn journal_follows_a_project_folder_that_moves_while_its_service_runs() {
     let machine = Machine::start();
     machine.write("old/db", "tables");
@@ -103,7 +103,7 @@ fn journal_follows_a_project_folder_that_moves_while_its_service_runs() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn file_that_has_taken_the_path_of_a_mounted_one_gets_no_journal() {
     let machine = deploy_with_journal("up");
 
@@ -115,7 +115,7 @@ fn file_that_has_taken_the_path_of_a_mounted_one_gets_no_journal() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn task_shows_why_its_journal_is_not_saved() {
     let machine = deploy_with_journal("up");
     machine.shell("web", "busybox truncate -s 5G /app/db-wal");
@@ -126,7 +126,7 @@ fn task_shows_why_its_journal_is_not_saved() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn journal_follows_its_file_into_a_mounted_folder() {
     let machine = Machine::start();
     machine.write("d/db", "tables");
@@ -158,7 +158,7 @@ fn run_that_mounts_one_file_leaves_the_journal_of_its_service() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn journal_follows_a_file_that_is_moved_into_a_mounted_folder() {
     let machine = deploy_with_journal("up");
 
@@ -172,7 +172,7 @@ fn journal_follows_a_file_that_is_moved_into_a_mounted_folder() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn journal_that_is_mounted_itself_stays_in_its_file() {
     let machine = Machine::start();
     machine.write("db", "tables");

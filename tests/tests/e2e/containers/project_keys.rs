@@ -224,7 +224,7 @@ fn await_page(machine: &Machine, host: &str) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn key_of_one_project_neither_sees_nor_changes_another() {
     let machine = two_clients();
     write_whole_shop(&machine, "shop.test");
@@ -351,7 +351,7 @@ fn foreign_image_cannot_be_run(machine: &Machine) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn previews_come_and_go_with_one_key_and_one_wildcard() {
     let machine = two_clients();
 
@@ -376,7 +376,7 @@ fn previews_come_and_go_with_one_key_and_one_wildcard() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn shared_network_and_volume_can_be_used_until_the_sharing_ends() {
     let machine = two_clients();
     let objects = "networks: {theirs: {external: true, name: zebra_default}}, volumes: {theirs: {external: true, name: zebra_data}}";
@@ -427,7 +427,7 @@ fn secret_that_a_key_creates_by_hand_outlasts_down() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn image_of_a_registry_needs_an_own_login_which_no_deployer_can_read() {
     let machine = Machine::start();
     machine.run("cluster operator create ci --role deployer --project shop --output ci");

@@ -24,7 +24,7 @@ fn await_output(machine: &Machine, line: &str, expected: &str) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn logs_of_seven_deployments_outlast_down_until_the_volumes_are_deleted() {
     let mut machine = Machine::start();
     Context::create(&machine.manager, machine.folder.path(), "viewer", "");
@@ -51,7 +51,7 @@ fn logs_of_seven_deployments_outlast_down_until_the_volumes_are_deleted() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn restarted_container_shows_each_line_once_until_its_project_is_deleted() {
     let machine = Machine::start();
     machine.manager.swarmctl("cluster update --taskhistory 2");
@@ -75,7 +75,7 @@ fn restarted_container_shows_each_line_once_until_its_project_is_deleted() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn only_a_detached_run_leaves_its_output() {
     let machine = Machine::start();
     machine.write_services("web: {<<: *quick, entrypoint: [sh, -c, 'echo $$0']}");
@@ -113,7 +113,7 @@ fn lines_that_a_rotation_has_deleted_are_reported() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn container_that_is_pruned_while_no_daemon_runs_is_reported() {
     let mut machine = Machine::start();
     for version in 1..=2 {
@@ -132,7 +132,7 @@ fn container_that_is_pruned_while_no_daemon_runs_is_reported() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn top_in_the_folder_of_a_project_lists_its_processes() {
     let machine = Machine::start();
     machine.write_services("web: {<<: *quick, command: sleep 1234}");

@@ -8,7 +8,7 @@ use super::{beside, project_machine::Machine};
 use crate::{daemon::eventually, docker_engine::Engine, swarm::Swarm, volume_data::assert_has};
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn folder_that_has_moved_away_and_back_has_the_newest_data_at_its_path() {
     let engine = Engine::isolated();
     let target = Engine::isolated();

@@ -43,7 +43,7 @@ fn assert_connected(machine: &Machine) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn network_of_the_engine_is_joined_by_name_and_never_created_or_removed() {
     let machine = Machine::start();
     write_shop(&machine);
@@ -79,7 +79,7 @@ fn network_of_the_engine_is_joined_by_name_and_never_created_or_removed() {
 }
 
 #[test]
-#[ignore = "needs a Docker Engine, SWARM_TEST_COMPOSE and SWARM_TEST_TRAEFIK: --include-ignored"]
+#[ignore = "long, and needs a Docker Engine, SWARM_TEST_COMPOSE and SWARM_TEST_TRAEFIK: --include-ignored"]
 fn projects_behind_a_shared_proxy_move_from_compose_one_at_a_time_and_back() {
     let machine = Machine::start();
     machine.engine.docker("network create shared.proxy");

@@ -8,7 +8,7 @@ fn has_note(machine: &Machine) -> bool {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn own_files_outlast_the_stop_for_hooks_unless_a_new_container_is_forced() {
     let machine = Machine::start();
     machine.write("app.conf", "first");
@@ -29,7 +29,7 @@ fn own_files_outlast_the_stop_for_hooks_unless_a_new_container_is_forced() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn own_files_outlast_new_versions_of_sent_files() {
     let machine = Machine::start();
     let files = ["app.conf", "pages/index", "code/main", "key"];
@@ -54,7 +54,7 @@ fn own_files_outlast_new_versions_of_sent_files() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn own_files_outlast_the_failure_of_one_replica() {
     let machine = Machine::start();
     machine.write_services("web: {<<: *quick, scale: 2, restart: 'no'}");
@@ -78,7 +78,7 @@ fn own_files_outlast_the_failure_of_one_replica() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn own_files_outlast_a_start_that_finds_its_port_taken() {
     let machine = Machine::start();
     machine.write_services("web: {<<: *quick, restart: always, ports: ['127.0.0.1:8123:80']}");
@@ -95,7 +95,7 @@ fn own_files_outlast_a_start_that_finds_its_port_taken() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn one_shot_service_keeps_its_own_files_unless_a_new_container_is_forced() {
     let machine = Machine::start();
     machine.write_services(

@@ -18,7 +18,7 @@ const BACKUP: &str =
 const RESTORE: &str = "volume restore --passphrase-file pass saved";
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn backup_brings_back_the_folders_and_files_of_a_project() {
     let mut machine = Machine::start();
     machine.write("pass", "secret");
@@ -67,7 +67,7 @@ fn restore_on_a_blank_server(machine: &mut Machine) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn drain_moves_a_project_and_no_later_command_returns_to_its_old_folders() {
     let engine = Engine::isolated();
     let target = Engine::isolated();
@@ -129,7 +129,7 @@ fn sent_project_can_write_to_a_new_folder_and_to_a_declared_file() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn code_of_a_moved_project_folder_deploys_again_after_the_printed_remedy() {
     let engine = Engine::isolated();
     let target = Engine::isolated();

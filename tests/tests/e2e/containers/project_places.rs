@@ -63,7 +63,7 @@ fn printed_choice(text: &str) -> &str {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn fresh_clone_gets_no_backup_and_no_start_until_an_admin_accepts_it() {
     let machine = deploy_with_rows("up", PROTECTED);
     machine.run("-p shop restart");
@@ -83,7 +83,7 @@ fn fresh_clone_gets_no_backup_and_no_start_until_an_admin_accepts_it() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn folder_that_was_restored_by_hand_starts_with_a_remark() {
     let machine = deploy_with_rows("up", PROTECTED);
     machine.run("-p shop stop");
@@ -111,7 +111,7 @@ fn folder_that_no_task_has_had_is_no_loss() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn run_starts_without_a_deleted_folder_only_if_asked() {
     let machine = deploy_with_rows("up", "name: shop");
     machine.run("-f shop/c.yml down");
@@ -123,7 +123,7 @@ fn run_starts_without_a_deleted_folder_only_if_asked() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn up_in_a_copy_of_a_stopped_project_asks_which_data_is_meant() {
     let machine = deploy_with_rows("up", "name: shop");
     machine.run("-p shop stop");
@@ -136,7 +136,7 @@ fn up_in_a_copy_of_a_stopped_project_asks_which_data_is_meant() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn new_name_in_a_fresh_clone_is_recognised_by_its_remote() {
     let machine = deploy_with_rows("up", PROTECTED);
     let add_remote = |folder: &str| {
@@ -156,7 +156,7 @@ fn new_name_in_a_fresh_clone_is_recognised_by_its_remote() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn new_mount_from_another_machine_shares_the_data_around_it() {
     let machine = deploy_with_rows("up", "name: shop");
     machine.shell("db", "busybox mkdir /data/db; printf live >/data/db/table");
@@ -169,7 +169,7 @@ fn new_mount_from_another_machine_shares_the_data_around_it() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn service_of_an_inactive_profile_shares_its_folder() {
     let machine = Machine::start();
     let services = [
@@ -186,7 +186,7 @@ fn service_of_an_inactive_profile_shares_its_folder() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn renamed_folder_within_a_sent_one_stops_and_stays_listed() {
     let machine = Machine::start();
     let write = |folder: &str| {
@@ -220,7 +220,7 @@ fn volumes_says_which_paths_are_data() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn restart_sends_files_only_from_the_checkout_that_has_deployed_them() {
     let machine = Machine::start();
     for (folder, page) in [("stale", "old"), ("shop", "new")] {
@@ -238,7 +238,7 @@ fn restart_sends_files_only_from_the_checkout_that_has_deployed_them() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn up_on_a_new_manager_finds_the_restored_volume_of_a_folder() {
     let old = deploy_with_rows("up --send-files", "name: shop");
     old.run(BACKUP);
@@ -251,7 +251,7 @@ fn up_on_a_new_manager_finds_the_restored_volume_of_a_folder() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn pre_start_hook_sees_the_volumes_of_the_image() {
     let machine = Machine::start();
     let image = "127.0.0.1:1/with-volume:1";
@@ -269,7 +269,7 @@ fn pre_start_hook_sees_the_volumes_of_the_image() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn restored_manager_finds_the_folder_that_has_moved_since_its_backup() {
     let engine = Engine::isolated();
     let target = Engine::isolated();

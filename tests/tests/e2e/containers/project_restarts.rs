@@ -13,7 +13,7 @@ const WEB: &str = "web: {<<: *quick, ports: ['8080:80'], volumes: [data:/d], x-s
     command: sh -c 'echo run >>/runs; exec httpd -f -h / -p $$(busybox hostname -i):80'}";
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn container_lasts_until_its_task_ends() {
     let mut machine = Machine::start();
     machine.write_services(WEB);
@@ -88,7 +88,7 @@ fn crashing_release_is_rolled_back(machine: &Machine) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn version_without_restart_is_tried_once_until_it_has_stayed_up() {
     let machine = Machine::start();
     // The program fails after a second, except at its third start and from its sixth on.
@@ -113,7 +113,7 @@ fn version_without_restart_is_tried_once_until_it_has_stayed_up() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn long_import_without_restart_is_not_repeated() {
     let machine = Machine::start();
     let script = "echo run >>/d/runs; sleep 7; exit 1";
@@ -128,7 +128,7 @@ fn long_import_without_restart_is_not_repeated() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn peers_find_each_other_before_they_are_healthy() {
     let machine = Machine::start();
     let peer = |other: &str| {

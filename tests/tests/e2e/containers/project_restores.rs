@@ -32,7 +32,7 @@ fn return_to_copy(manager: &mut Daemon, folder: &Path) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn service_waits_after_a_restore_that_has_ended_between_its_two_folders() {
     let mut machine = Machine::start();
     machine.write("pass", "secret");
@@ -58,7 +58,7 @@ fn service_waits_after_a_restore_that_has_ended_between_its_two_folders() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn volume_of_an_image_is_restored_for_the_service_that_a_later_up_creates() {
     let machine = Machine::start();
     let image = "127.0.0.1:1/with-volume:1";
@@ -85,7 +85,7 @@ fn volume_of_an_image_is_restored_for_the_service_that_a_later_up_creates() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn anonymous_volume_with_the_name_from_its_image_is_restored_before_its_service() {
     let machine = Machine::start();
     let image = "127.0.0.1:1/with-volume:1";
@@ -130,7 +130,7 @@ fn manager_on_an_earlier_copy_of_its_log_starts_no_task_on_outdated_data() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn worker_shows_that_the_whole_state_directory_of_the_manager_has_gone_back() {
     let engine = Engine::isolated();
     let engine_of_worker = Engine::isolated();

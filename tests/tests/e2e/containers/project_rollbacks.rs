@@ -20,7 +20,7 @@ fn deploy_two_revisions() -> Machine {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn rollback_waits_without_a_terminal() {
     let machine = deploy_two_revisions();
 
@@ -43,7 +43,7 @@ fn detached_rollback_returns_before_the_service_is_healthy() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn rollback_fails_if_a_sent_folder_keeps_its_newer_files() {
     let machine = Machine::start();
     machine.write_services("web: {<<: *quick, volumes: [./site:/site]}");

@@ -114,7 +114,7 @@ fn folder_of_compose_is_replaced_only_if_git_has_all_its_files() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn run_reads_no_outdated_copy_inside_a_sent_project_folder() {
     let machine = Machine::start();
     machine.write_services(

@@ -6,7 +6,7 @@ use crate::{daemon::eventually, docker_engine::IMAGE, volume_data::assert_has};
 const SERVER: &str = "<<: *quick, command: sleep 1000";
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn docker_finds_the_current_container_by_what_ps_prints() {
     let machine = Machine::start();
 
@@ -23,7 +23,7 @@ fn docker_finds_the_current_container_by_what_ps_prints() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn task_commands_accept_the_id_and_the_name_of_a_container() {
     let machine = Machine::start();
     machine.write_services(&format!("db: {{{SERVER}}}"));
@@ -67,7 +67,7 @@ fn long_form_of_a_bind_mount_creates_its_folder() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn up_keeps_the_arguments_of_the_last_build_until_it_is_told_to_build() {
     let machine = Machine::start();
     machine.write("Dockerfile", &format!("FROM {IMAGE}\nARG V=default\nENV V=$V\n"));
@@ -102,7 +102,7 @@ fn no_attach_shows_the_output_of_the_other_services() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn service_follows_the_namespaces_of_its_owner_into_a_new_container() {
     let machine = Machine::start();
     let script = "readlink /proc/self/ns/ipc; readlink /proc/self/ns/pid";
@@ -119,7 +119,7 @@ fn service_follows_the_namespaces_of_its_owner_into_a_new_container() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn alias_of_a_stopped_service_leads_only_to_its_run() {
     let machine = Machine::start();
     machine.write_services(&format!(

@@ -45,7 +45,7 @@ fn point_link(machine: &Machine, target: &str) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn clone_without_an_ignored_folder_keeps_the_files_on_the_node() {
     let machine = Machine::start();
     for folder in ["shop", "ci"] {
@@ -78,7 +78,7 @@ fn clone_without_an_ignored_folder_keeps_the_files_that_were_sent() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn clone_without_an_ignored_folder_inside_a_source_is_refused() {
     let machine = Machine::start();
     for folder in ["laptop", "ci"] {
@@ -100,7 +100,7 @@ fn clone_without_an_ignored_folder_inside_a_source_is_refused() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn up_follows_a_link_that_is_pointed_at_a_restored_folder() {
     let machine = Machine::start();
     write_checkout(&machine, "shop", "./data:/data");
@@ -122,7 +122,7 @@ fn up_follows_a_link_that_is_pointed_at_a_restored_folder() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn crashed_container_does_not_restart_on_the_earlier_target() {
     let machine =
         deployed_through_link("web: {<<: *quick, restart: always, volumes: [./data:/data]}");
@@ -137,7 +137,7 @@ fn crashed_container_does_not_restart_on_the_earlier_target() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn service_does_not_start_on_the_target_that_another_one_has_left() {
     let machine = deployed_through_link(
         "db: {<<: *quick, volumes: [./data:/data]}, web: {<<: *quick, volumes: [./data:/data]}",
@@ -154,7 +154,7 @@ fn service_does_not_start_on_the_target_that_another_one_has_left() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn start_from_another_machine_runs_no_job_on_the_earlier_target() {
     let machine = deployed_through_link(&format!(
         "job: {{image: '{IMAGE}', command: 'true', restart: 'no', volumes: [./data:/data]}}, \
@@ -194,7 +194,7 @@ fn link_is_checked_after_a_deployment_that_has_kept_the_container() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn up_in_a_renamed_project_folder_reports_no_loss() {
     let machine = Machine::start();
     write_checkout(&machine, "old", "./data:/data");
@@ -209,7 +209,7 @@ fn up_in_a_renamed_project_folder_reports_no_loss() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn backup_neither_saves_nor_stops_a_container_on_a_replaced_file() {
     let machine = Machine::start();
     machine.write("pass", "secret");
@@ -245,7 +245,7 @@ fn export_stops_no_container_on_a_replaced_file_outside_the_project_folder() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn file_that_is_copied_away_and_back_keeps_its_journal() {
     let machine = Machine::start();
     machine.write("db", "tables");

@@ -6,7 +6,7 @@ use super::{beside, project_machine::Machine};
 use crate::{docker_engine::Engine, swarm::Swarm, volume_data::assert_has, volumes::await_output};
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn run_with_a_local_folder_never_gets_a_second_copy_of_a_volume() {
     let engine = Engine::isolated();
     let worker_engine = Engine::isolated();

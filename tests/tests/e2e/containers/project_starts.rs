@@ -30,7 +30,7 @@ fn running_count(machine: &Machine, service: &str) -> usize {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn detached_up_returns_with_started_containers_and_before_their_health() {
     let machine = Machine::start();
     let check = "healthcheck: {test: 'exit 1', interval: 1h}";
@@ -49,7 +49,7 @@ fn detached_up_returns_with_started_containers_and_before_their_health() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn detached_up_fails_if_a_container_cannot_start() {
     let machine = Machine::start();
     machine.engine.docker(&format!("run --detach --publish 127.0.0.1:8123:80 {IMAGE} sleep 1000"));
@@ -87,7 +87,7 @@ fn detached_up_fails_if_a_container_cannot_start() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn service_whose_check_needs_its_dependent_comes_up() {
     let machine = Machine::start();
     let check = "healthcheck: {test: 'wget -qO- second/seed/file', interval: 1s, retries: 100}";
@@ -106,7 +106,7 @@ fn service_whose_check_needs_its_dependent_comes_up() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn dependent_does_not_start_without_the_health_that_it_asks_for() {
     let machine = Machine::start();
     let web = format!("web: {{{SERVER}, depends_on: {{db: {{condition: service_healthy}}}}}}");
@@ -127,7 +127,7 @@ fn dependent_does_not_start_without_the_health_that_it_asks_for() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn attached_up_returns_the_exit_code_of_its_test_and_stops_the_rest() {
     let machine = Machine::start();
     let tests = "<<: *quick, command: sh -c 'echo run >>/data/runs; echo verdict; exit 7', \
@@ -169,7 +169,7 @@ fn cp_gives_files_to_the_user_and_rm_deletes_only_anonymous_volumes() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn image_that_neither_registry_nor_node_has_stops_up_before_its_first_change() {
     let machine = Machine::start();
     let registry = Registry::start(&machine.engine);
@@ -194,7 +194,7 @@ fn image_that_neither_registry_nor_node_has_stops_up_before_its_first_change() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn image_that_the_node_is_refused_stops_a_release_before_its_first_change() {
     let machine = Machine::start();
     let registry = Registry::start(&machine.engine);
@@ -231,7 +231,7 @@ fn image_that_the_node_is_refused_stops_a_release_before_its_first_change() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn commands_return_when_their_surplus_containers_are_gone() {
     let machine = Machine::start();
     let container_count = || machine.engine.docker("ps --all --quiet").lines().count();
@@ -267,7 +267,7 @@ fn run_with_a_local_path_fails_if_its_service_cannot_run_on_this_node() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn stopped_test_service_has_not_passed() {
     let machine = Machine::start();
     let graceful =
@@ -292,7 +292,7 @@ fn stopped_test_service_has_not_passed() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn service_that_obeys_docker_stop_has_not_passed() {
     let machine = Machine::start();
     let script = "trap \"exit 0\" TERM; busybox touch /trapped; sleep 1000 & wait";
@@ -316,7 +316,7 @@ fn service_that_obeys_docker_stop_has_not_passed() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn exit_code_is_that_of_all_replicas() {
     let machine = Machine::start();
 
@@ -334,7 +334,7 @@ fn exit_code_is_that_of_all_replicas() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn up_says_where_it_differs_from_compose() {
     let machine = Machine::start();
     let healthy_db = "depends_on: {db: {condition: service_healthy}}";
@@ -350,7 +350,7 @@ fn up_says_where_it_differs_from_compose() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn run_pushes_only_an_image_that_is_not_deployed() {
     let machine = Machine::start();
     Context::create(&machine.manager, machine.folder.path(), "deployer", "");
@@ -377,7 +377,7 @@ fn run_pushes_only_an_image_that_is_not_deployed() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn wait_has_the_exit_code_of_a_container_that_down_removes() {
     let machine = Machine::start();
     machine.write_services("first: {<<: *quick, command: 'true', restart: 'no'}, web: *quick");

@@ -41,7 +41,7 @@ fn stop_through_docker(machine: &Machine, service: &str) -> String {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn container_with_data_stays_stopped_until_someone_starts_it() {
     let machine = Machine::start();
     machine.write_services(&format!("web: {}", server(8080, "always")));
@@ -80,7 +80,7 @@ fn container_with_data_stays_stopped_until_someone_starts_it() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn reboot_starts_a_stopped_container_only_under_restart_always() {
     let mut machine = Machine::start();
     let write_services = |machine: &Machine, policy_of_db: &str| {
@@ -126,7 +126,7 @@ fn label_flags(machine: &Machine, container: &str) -> String {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn removed_container_is_created_again_once_its_clone_has_stopped() {
     let machine = Machine::start();
     machine.write_services("web: {<<: *quick, restart: always, volumes: [data:/d]}");

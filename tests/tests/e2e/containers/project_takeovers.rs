@@ -27,7 +27,7 @@ fn write_row_under_compose(machine: &Machine) {
 }
 
 #[test]
-#[ignore = "needs a Docker Engine and SWARM_TEST_COMPOSE: --include-ignored"]
+#[ignore = "long, and needs a Docker Engine and SWARM_TEST_COMPOSE: --include-ignored"]
 fn stopped_project_is_taken_over_although_it_was_created_before() {
     let machine = Machine::start();
     write_database(&machine, "/data");
@@ -69,7 +69,7 @@ fn mount_that_is_edited_during_the_move_is_refused() {
 }
 
 #[test]
-#[ignore = "needs a Docker Engine and SWARM_TEST_COMPOSE: --include-ignored"]
+#[ignore = "long, and needs a Docker Engine and SWARM_TEST_COMPOSE: --include-ignored"]
 fn folder_is_sent_once_compose_has_stopped_and_down_names_its_volume() {
     let machine = Machine::start();
     write_database(&machine, "./folder:/data");

@@ -20,7 +20,7 @@ fn plain_commands_leave_the_service_of_an_inactive_profile_alone() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn restart_in_a_crash_loop_keeps_the_files_of_the_container() {
     let machine = Machine::start();
     machine.write("state/ready", "");

@@ -48,7 +48,7 @@ fn check_description(manager: &Daemon, engine: &Engine) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn container_gets_the_settings_and_labels_of_its_task() {
     let engine = Engine::isolated();
     let mut manager = Daemon::at(beside(&engine, "node-1"));
@@ -211,7 +211,7 @@ fn check_profiles_and_swap(manager: &Daemon, engine: &Engine) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn container_gets_its_mounts_and_leaves_only_named_volumes() {
     let engine = Engine::isolated();
     let storage = Storage::new();

@@ -12,7 +12,7 @@ use crate::{
 };
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn containers_are_adopted_after_a_restart_of_the_daemon_or_the_engine() {
     let mut engine = Engine::isolated();
     let mut manager = Daemon::at(Place { metrics: true, ..beside(&engine, "node-1") });
@@ -94,7 +94,7 @@ fn await_engine_label(manager: &Daemon, expected: Option<&str>) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn node_removes_its_own_leftovers_and_nothing_else() {
     let engine = Engine::isolated();
     let swarm = Swarm::on(vec![beside(&engine, "node-1")]);
@@ -130,7 +130,7 @@ fn node_removes_its_own_leftovers_and_nothing_else() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn killed_daemon_and_engine_continue_with_exactly_the_wanted_containers() {
     let mut engine = Engine::isolated();
     let mut manager = start(&engine);

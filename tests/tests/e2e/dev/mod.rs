@@ -335,7 +335,7 @@ fn node_that_cannot_start_ends_the_swarm_with_its_error() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn local_image_is_a_second_sample_and_no_container_is_left_afterwards() {
     let engine = Engine::isolated();
     engine.docker(&format!("tag {IMAGE} redis:3.0.5"));

@@ -69,7 +69,7 @@ fn missing_compose_file_ends_the_cluster_with_an_error() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn compose_project_is_built_and_reads_its_own_folder() {
     let engine = Engine::isolated();
     let folder = tempfile::tempdir().expect("a folder");

@@ -41,7 +41,7 @@ fn run_on_engines(script: &str) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn commands_of_the_docker_cli_work() {
     run_on_nodes("bash", "commands.sh", 2);
 }
@@ -53,7 +53,7 @@ fn same_commands_work_on_a_swarm_of_engines() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn docker_sdk_for_python_works() {
     run_on_nodes("python3", "sdk.py", 1);
 }

@@ -64,7 +64,7 @@ fn is_of_swarmd(socket: &Path) -> bool {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn tasks_get_the_api_in_their_role_across_restarts() {
     let (mut hosts, none) = (Hosts::cluster(), Path::new(""));
     create(&hosts, "admin", 0, "");

@@ -20,7 +20,7 @@ impl ThreeManagers {
 }
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn each_remedy_for_a_missing_volume_ends_the_wait() {
     const TROUBLE: &str = "is missing on m3";
     let services = ["restored", "imported", "released"];
@@ -38,7 +38,7 @@ fn each_remedy_for_a_missing_volume_ends_the_wait() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn each_remedy_for_a_recreated_volume_ends_the_wait() {
     const TROUBLE: &str = "was deleted and recreated";
     let services = ["restored", "imported", "accepted"];

@@ -12,7 +12,7 @@ use crate::{
 };
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn each_remedy_for_data_on_a_dead_server_ends_the_wait() {
     const TROUBLE: &str = "start that node";
     let mut cluster = ThreeManagers::with_saved_services(&["restored", "imported", "released"]);
@@ -29,7 +29,7 @@ fn each_remedy_for_data_on_a_dead_server_ends_the_wait() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn restore_says_how_to_remove_the_dead_server_and_its_remedies_then_work() {
     const TROUBLE: &str = "join its machine again";
     let mut cluster = ThreeManagers::with_saved_services(&["restored", "imported", "released"]);
@@ -50,7 +50,7 @@ fn restore_says_how_to_remove_the_dead_server_and_its_remedies_then_work() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn each_remedy_for_a_singleton_on_a_dead_server_replaces_it() {
     const TROUBLE: &str = "may still run on m3";
     let mut cluster = ThreeManagers::start();
@@ -89,7 +89,7 @@ fn new_volume_is_not_sent_to_the_dead_server() {
 
 /// The service `metrics` stands for the monitoring example, which starts without its data.
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn steps_that_a_restore_prints_rebuild_the_cluster() {
     let mut cluster = ThreeManagers::start();
     for (name, sticky) in [("db", "require"), ("metrics", "prefer")] {
@@ -126,7 +126,7 @@ fn steps_that_a_restore_prints_rebuild_the_cluster() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn replica_on_a_dead_server_gets_its_own_data_back_and_leaves_that_of_the_other() {
     const TROUBLE: &str = "start that node";
     const OTHER_ROW: &str = "other row\n";

@@ -57,7 +57,7 @@ fn renamed_project_gets_the_volume_once_the_old_service_is_removed() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn volume_passes_to_another_service_once_the_old_writer_is_scaled_to_zero() {
     let cluster = ThreeManagers::start();
     let in_data = cluster.service_in("data");
@@ -78,7 +78,7 @@ fn volume_passes_to_another_service_once_the_old_writer_is_scaled_to_zero() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn renamed_folder_is_deployed_with_its_files_once_the_old_project_is_down() {
     let servers = three_empty_servers();
     let server = &servers[2];
@@ -99,7 +99,7 @@ fn renamed_folder_is_deployed_with_its_files_once_the_old_project_is_down() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn import_on_the_node_of_the_task_fills_an_empty_external_volume() {
     let (cluster, import) = with_empty_external_volume();
 
@@ -109,7 +109,7 @@ fn import_on_the_node_of_the_task_fills_an_empty_external_volume() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn import_of_an_external_volume_on_another_node_says_how_the_task_gets_there() {
     let (cluster, import) = with_empty_external_volume();
 

@@ -4,7 +4,7 @@ use super::{ROW, ThreeManagers};
 use crate::printed_remedy::printed;
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn each_remedy_for_a_drained_node_ends_the_wait() {
     let cluster = ThreeManagers::with_saved_services(&["moved", "released", "returned"]);
     cluster.run("swarmctl node drain m3");
@@ -38,7 +38,7 @@ fn task_that_has_left_its_data_returns_to_it() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn volume_without_a_service_is_moved_as_the_drain_advises() {
     let cluster = ThreeManagers::with_saved_services(&["db"]);
     cluster.run("swarmctl service rm db");

@@ -28,7 +28,7 @@ fn database_is_the_only_writer_once_the_outside_container_is_stopped() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn incomplete_copy_of_sent_files_is_made_again_once_its_volume_is_removed() {
     let servers = three_empty_servers();
     let [operator, _, home] = &servers;

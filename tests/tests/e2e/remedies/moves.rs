@@ -47,7 +47,7 @@ fn cancelled_move_leaves_the_service_with_its_data() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn removal_of_the_remaining_copy_gives_a_fresh_start() {
     let cluster = with_moved_database();
     cluster.run("swarmctl service scale --wait db=0");
@@ -61,7 +61,7 @@ fn removal_of_the_remaining_copy_gives_a_fresh_start() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+#[ignore = "long, and needs root: --include-ignored"]
 fn second_replica_starts_empty_once_the_old_copy_on_its_node_is_deleted() {
     let cluster = with_moved_database();
     cluster.run("swarmctl node pause m1");

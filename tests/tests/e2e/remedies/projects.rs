@@ -32,7 +32,7 @@ fn follow(server: &Machine, remedy: &str) -> String {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn pinned_database_of_a_dead_server_is_restored_elsewhere() {
     let mut servers = three_servers();
     servers[0].run("cluster backup --volumes --passphrase-file passphrase backup");
@@ -58,7 +58,7 @@ fn pinned_database_of_a_dead_server_starts_empty_once_its_data_is_given_up() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn protected_project_goes_on_with_the_advised_flag_and_gets_its_data_by_the_advised_copy() {
     let servers = three_servers();
     let server = &servers[2];
@@ -79,7 +79,7 @@ fn protected_project_goes_on_with_the_advised_flag_and_gets_its_data_by_the_advi
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn each_remedy_for_an_absent_external_volume_lets_the_project_start() {
     let servers = three_servers();
     let server = &servers[2];

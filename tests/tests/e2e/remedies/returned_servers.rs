@@ -38,7 +38,7 @@ fn pinned_service_follows_its_disk_once_the_old_node_is_removed() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn manager_that_a_forced_recovery_has_removed_shows_the_write_that_the_cluster_lacks() {
     let mut cluster = ThreeManagers::start();
     let swarm = &mut cluster.swarm;

@@ -29,7 +29,7 @@ fn await_explanation(manager: &Daemon, service: &str, text: &str) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn nodes_share_the_routers_of_their_machine() {
     let network = Arc::new(Network::of(1));
     let engine = Engine::on(&network, 0);
@@ -65,7 +65,7 @@ fn nodes_share_the_routers_of_their_machine() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn node_without_nft_says_so_and_opens_ports_with_the_next_update() {
     let engine = Engine::isolated();
     let mut manager = Daemon::at(place(&engine, "h0"));

@@ -53,7 +53,7 @@ impl Project<'_> {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+#[ignore = "long: --include-ignored"]
 fn project_follows_the_commands_of_compose() {
     let manager = Daemon::start();
     let project = Project::new(&manager);
