@@ -28,7 +28,7 @@ pub(super) struct ExecSession {
     pub(super) node: NodeId,
     /// Whether it runs a command, and is no question of the leader.
     pub(super) has_command: bool,
-    /// Whether it carries a volume.
+    /// Whether it carries a volume or files.
     pub(super) is_transfer: bool,
     opened: Instant,
     /// Until the agent attaches: the messages of the client, and the way to the client.

@@ -22,7 +22,7 @@ const READ_BYTES: usize = 8 << 10;
 /// The length of a frame's header.
 const HEADER_BYTES: usize = 9;
 
-/// The longest frame that the server takes. A request with more headers than fit is refused.
+/// The longest frame of headers that is rewritten. The server refuses a request with more headers.
 const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 
 /// Type and flags of frames (RFC 9113, 6.2).

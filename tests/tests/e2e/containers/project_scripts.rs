@@ -1,5 +1,7 @@
 //! Scripts and files that were written for Compose.
 
+use std::fs;
+
 use super::project_machine::Machine;
 use crate::{daemon::eventually, docker_engine::IMAGE, volume_data::assert_has};
 
@@ -51,6 +53,28 @@ fn name_that_another_container_has_is_left_to_it() {
     assert_eq!(machine.engine.inspect("shop-db-1")["Id"], other.trim());
     let name = machine.run("ps --format {{.Names}}");
     assert_eq!(machine.engine.inspect(name.trim())["State"]["Running"], true);
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn cp_carries_a_large_file_and_a_folder_that_contains_the_destination() {
+    let machine = Machine::start();
+    // More than all buffers and credits hold.
+    let large = "a line of a large file\n".repeat(400_000);
+    machine.write("large", &large);
+    machine.write("data/note", "note");
+    machine.write_services(&format!("db: {{{SERVER}, volumes: [./data:/data]}}"));
+    machine.run("up");
+
+    machine.run("cp large db:/data/");
+    machine.run("cp db:/data/large returned");
+    machine.run("cp db:/data data/copy");
+
+    let path = |name| machine.folder.path().join(name);
+    for name in ["returned", "data/copy/large"] {
+        assert!(fs::read_to_string(path(name)).expect("a copy") == large, "{name}");
+    }
+    assert_eq!(fs::read_dir(path("data/copy")).expect("a folder").count(), 2);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The tar archives of `cp`. Each has one file or folder at its top.
 
 use std::{
-    fs,
+    fs::{self, File},
     io::{self, Read, Write},
     os::unix::fs::{MetadataExt, chown},
     path::{Component, Path, PathBuf},
@@ -26,12 +26,31 @@ pub(super) fn pack(source: &Path, name: &Path, output: impl Write) -> io::Result
     archive.follow_symlinks(false);
     archive.sparse(false);
 
-    if source.symlink_metadata()?.is_dir() {
+    let found = source.symlink_metadata()?;
+    if found.is_dir() {
         archive.append_dir_all(name, source)?;
+    } else if found.is_file() {
+        append_file(&mut archive, name, File::open(source)?)?;
     } else {
         archive.append_path_with_name(source, name)?;
     }
     archive.into_inner()?.flush()
+}
+
+/// Adds a file with the length that it has now. The library would also add what a program appends during the upload.
+fn append_file(archive: &mut tar::Builder<impl Write>, name: &Path, file: File) -> io::Result<()> {
+    let found = file.metadata()?;
+    let mut header = tar::Header::new_gnu();
+    header.set_metadata(&found);
+
+    let mut data = file.take(found.len());
+    archive.append_data(&mut header, name, &mut data)?;
+
+    let has_shrunk = data.limit() > 0;
+    if has_shrunk {
+        return Err(io::Error::other("it changed while it was being read; try again"));
+    }
+    Ok(())
 }
 
 /// The files of an archive from a container. It may contain links that lead outside of its target. So it is unpacked in an
@@ -147,10 +166,7 @@ fn merge(source: &Path, target: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        fs::File,
-        os::unix::fs::{FileTypeExt, symlink},
-    };
+    use std::os::unix::fs::{FileTypeExt, symlink};
 
     use super::*;
 
@@ -214,6 +230,33 @@ mod tests {
 
         unpack(&file, &target, owners).unwrap();
         target.join("entry").metadata().unwrap()
+    }
+
+    #[test]
+    fn file_that_grows_is_packed_with_its_first_length() {
+        /// Appends to a file for each part of the archive, as a logging program would.
+        struct Appender {
+            file: File,
+            archive: Vec<u8>,
+        }
+        impl Write for Appender {
+            fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+                self.file.write_all(b"+")?;
+                self.archive.write(data)
+            }
+            fn flush(&mut self) -> io::Result<()> {
+                Ok(())
+            }
+        }
+        let source = tempfile::NamedTempFile::new().unwrap();
+        let mut output = Appender { file: source.reopen().unwrap(), archive: Vec::new() };
+
+        pack(source.path(), Path::new("log"), &mut output).unwrap();
+
+        assert!(
+            output.archive[512..].iter().all(|byte| *byte == 0),
+            "only the end follows the header"
+        );
     }
 
     #[test]

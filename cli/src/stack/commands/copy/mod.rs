@@ -1,7 +1,7 @@
 //! `swarmctl cp`: copies files between this machine and containers, by the rules of `docker cp`.
 //!
-//! An engine locks the container while it copies. So an archive on a standard stream, which can stall, passes through a
-//! temporary file.
+//! A single file is streamed. Other archives pass through a temporary file: a standard stream can stall while the engine
+//! locks the container, a folder can fail halfway, and a destination can lie in the folder that the engine is reading.
 
 mod archive;
 mod pipe;
@@ -9,7 +9,7 @@ mod pipe;
 use std::{
     fs,
     fs::File,
-    io::{self, Read, Seek},
+    io::{self, BufReader, BufWriter, Read, Seek, Write},
     path::{Path, PathBuf},
 };
 
@@ -24,7 +24,10 @@ use swarm_client::{
     object::task::{is_wanted, state},
 };
 
-use self::archive::{Owners, UnpackedFiles};
+use self::{
+    archive::{Owners, UnpackedFiles},
+    pipe::{BUFFER_BYTES, PipeReader, PipeWriter},
+};
 use super::{exec::running_task, ps::current_tasks, target::DeployedProject};
 use crate::stack::containers::{check_nodes, operate, read_files, started_tasks, write_files};
 use crate::{
@@ -99,10 +102,9 @@ impl CopyFiles {
             Some(target) if self.follow_link => target,
             Some(_) | None => path.to_owned(),
         };
-        let download = |output| read_files(client, &task, source, output);
 
         if self.destination == STREAM {
-            let mut file = pipe::receive(download, |input| spool(input), Error::from).await?;
+            let mut file = download_archive(client, &task, source).await?;
             io::copy(&mut file, &mut text::raw::strict_output())?;
             return Ok(());
         }
@@ -116,9 +118,18 @@ impl CopyFiles {
         let shown_target = target.display().to_string();
         let unwritable = |error| Error::Failed(format!("cannot write {shown_target}: {error}"));
 
-        let unpack =
-            move |input: &mut pipe::PipeReader| UnpackedFiles::unpack(input, &target, owners);
-        let files = pipe::receive(download, unpack, unwritable).await?;
+        let files = if examine(client, &task, &source).await?.is_folder {
+            let file = BufReader::with_capacity(
+                BUFFER_BYTES,
+                download_archive(client, &task, source).await?,
+            );
+            UnpackedFiles::unpack(file, &target, owners).map_err(unwritable)?
+        } else {
+            let download = |output| until_ctrl_c(read_files(client, &task, source, output));
+            let unpack =
+                move |input: &mut PipeReader| UnpackedFiles::unpack(input, &target, owners);
+            pipe::receive(download, unpack, unwritable).await?
+        };
         files.move_into_place().map_err(unwritable)
     }
 
@@ -141,12 +152,7 @@ impl CopyFiles {
 
         let given = blocking(|| Ok(spool(io::stdin())?)).await?;
         for task in &tasks {
-            let mut file = given.try_clone()?;
-            file.rewind()?;
-
-            let upload = |input| write_files(client, task, path.to_owned(), input, self.archive);
-            let read = move |mut output| io::copy(&mut file, &mut output).map(drop);
-            pipe::send(read, upload, Error::from).await?;
+            self.upload_archive(client, task, path.to_owned(), given.try_clone()?).await?;
         }
         Ok(())
     }
@@ -219,8 +225,48 @@ impl CopyFiles {
         };
 
         let folder = folder.display().to_string();
+        if source.symlink_metadata().map_err(unreadable)?.is_file() {
+            let pack = move |output| archive::pack(&source, &name, output);
+            let upload = |input| write_files(client, task, folder, input, self.archive);
+            return pipe::send(pack, upload, unreadable).await;
+        }
+
+        let file = scratch_file()?;
+        let output = BufWriter::with_capacity(BUFFER_BYTES, file.try_clone()?);
+        blocking(move || Ok(archive::pack(&source, &name, output))).await?.map_err(unreadable)?;
+        self.upload_archive(client, task, folder, file).await
+    }
+
+    /// Unpacks the archive in a file in a folder of a container.
+    async fn upload_archive(
+        &self,
+        client: &Client,
+        task: &Task,
+        folder: String,
+        mut file: File,
+    ) -> Result<(), Error> {
+        file.rewind()?;
+
+        let read = move |mut output: PipeWriter| {
+            io::copy(&mut file, &mut output).and_then(|_| output.flush())
+        };
         let upload = |input| write_files(client, task, folder, input, self.archive);
-        pipe::send(move |output| archive::pack(&source, &name, output), upload, unreadable).await
+        pipe::send(read, upload, Error::from).await
+    }
+}
+
+/// Returns a temporary file with the archive of a path in a container.
+async fn download_archive(client: &Client, task: &Task, path: String) -> Result<File, Error> {
+    let download = |output| read_files(client, task, path, output);
+    pipe::receive(download, |input| spool(input), Error::from).await
+}
+
+/// Turns Ctrl-C into an error, so that the half-written file is deleted.
+async fn until_ctrl_c(work: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
+    tokio::select! {
+        biased;
+        _ = tokio::signal::ctrl_c() => Err(Error::Failed("the copy was interrupted".to_owned())),
+        outcome = work => outcome,
     }
 }
 

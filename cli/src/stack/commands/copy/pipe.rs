@@ -5,8 +5,7 @@ use std::io::{self, BufReader, BufWriter, ErrorKind};
 use swarm_client::Error;
 use tokio::{
     io::{DuplexStream, duplex},
-    join, select,
-    signal::ctrl_c,
+    join,
 };
 use tokio_util::io::SyncIoBridge;
 
@@ -15,14 +14,13 @@ use crate::image::push::blocking;
 /// How far one end can be ahead of the other.
 const PIPE_BYTES: usize = 2 << 20;
 
-/// The tar library copies in steps of 8 KiB, and each would wake the other end.
-const BUFFER_BYTES: usize = 256 << 10;
+/// The tar library copies in steps of 8 KiB, and each would be a system call or wake the other end.
+pub(super) const BUFFER_BYTES: usize = 256 << 10;
 
 pub(super) type PipeReader = BufReader<SyncIoBridge<DuplexStream>>;
-type PipeWriter = BufWriter<SyncIoBridge<DuplexStream>>;
+pub(super) type PipeWriter = BufWriter<SyncIoBridge<DuplexStream>>;
 
-/// Uploads what `write` writes on another thread. If `write` fails, what it has written is still uploaded, so that the
-/// files before the failure arrive whole. `explain` gets its error.
+/// Uploads what `write` writes on another thread. `explain` gets the error of `write`, which has precedence.
 pub(super) async fn send<F: Future<Output = Result<(), Error>>>(
     write: impl FnOnce(PipeWriter) -> io::Result<()> + Send + 'static,
     upload: impl FnOnce(DuplexStream) -> F,
@@ -57,16 +55,8 @@ pub(super) async fn receive<T: Send + 'static, F: Future<Output = Result<(), Err
         }
         Ok(outcome)
     });
-    // Ctrl-C is caught, so that `read` deletes its temporary files.
-    let downloading = async {
-        select! {
-            biased;
-            _ = ctrl_c() => Err(Error::Failed("the copy was interrupted".to_owned())),
-            downloaded = download(call_end) => downloaded,
-        }
-    };
 
-    let (outcome, downloaded) = join!(biased; reading, downloading);
+    let (outcome, downloaded) = join!(biased; reading, download(call_end));
     match downloaded {
         Ok(()) => outcome?.map_err(explain),
         // The reader has ended first, and knows why.
@@ -79,7 +69,7 @@ pub(super) async fn receive<T: Send + 'static, F: Future<Output = Result<(), Err
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read, Write};
+    use std::io::Read;
 
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -95,21 +85,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_before_a_local_failure_are_uploaded() {
-        let write = |mut output: PipeWriter| {
-            output.write_all(b"first file")?;
-            Err(io::Error::other("unreadable"))
-        };
-        let mut uploaded = String::new();
+    async fn local_failure_ends_the_upload_and_names_its_own_cause() {
+        let write = |_| Err(io::Error::other("unreadable"));
         let upload = async |mut input: DuplexStream| {
-            input.read_to_string(&mut uploaded).await?;
-            Ok(())
+            input.read_to_end(&mut Vec::new()).await?;
+            Err(failed("no archive"))
         };
 
         let error = send(write, upload, local).await.unwrap_err();
 
         assert_eq!(error.to_string(), "local: unreadable");
-        assert_eq!(uploaded, "first file");
     }
 
     #[tokio::test]
