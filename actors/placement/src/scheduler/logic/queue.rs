@@ -290,7 +290,8 @@ impl SchedulingQueue {
     /// Schedules the classes for evaluation whose reason can change when a node fills up: the node then fails the filter
     /// of resources before it reaches a later one.
     pub(crate) fn due_for_less_room(&mut self) {
-        for (kind, line) in self.queues.iter_mut().filter(|(_, line)| !line.is_empty()) {
+        let waiting = self.queues.iter_mut().filter(|(_, line)| !line.is_empty());
+        for (kind, line) in waiting.filter(|(kind, _)| kind.requirements.reserves()) {
             if line.candidates.failed().iter().any(|(filter, _)| *filter > Filter::Resources) {
                 line.set_due(kind, &mut self.due);
             }

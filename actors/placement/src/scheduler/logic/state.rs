@@ -322,8 +322,8 @@ impl SchedulerState {
     pub fn is_idle(&self) -> bool {
         let has_nothing = self.unwanted.is_empty() && self.released.is_empty();
         let is_decided = !self.has_new_room && self.freed.is_empty() && self.queue.is_idle();
-        let may_have_stale_reason = self.has_less_room && self.queue.has_waiting_class();
-        has_nothing && is_decided && !may_have_stale_reason && self.is_loaded()
+        let may_have_stale_reason = || self.has_less_room && self.queue.has_waiting_class();
+        has_nothing && is_decided && self.is_loaded() && !may_have_stale_reason()
     }
 
     /// Panics if the state differs from a complete scan of the store.
