@@ -124,9 +124,14 @@ impl LeaderCluster {
 
     async fn store_progress(&self, command: ProjectCommand) -> Result<(), Interruption> {
         let now = self.environment.clock.now();
-        let stored = self.write(move |tx, _| progress::store(tx, command, now)).await;
+        let stored = self.write(move |tx, _| {
+            if command.state() == State::Running {
+                writes::record_restarts(tx, &command)?;
+            }
+            progress::store(tx, command, now)
+        });
 
-        stored.map_err(|fault| Interruption(fault.to_string()))
+        stored.await.map_err(|fault| Interruption(fault.to_string()))
     }
 
     /// Runs a transaction, unless a later request has changed the command since this run began.

@@ -17,21 +17,39 @@ fn project_of(service: &Service) -> &str {
 
 /// Records that a restart has changed a service from `before` to `after`.
 pub fn record(tx: &mut Transaction, before: &Service, after: &Service) -> Result<(), Error> {
-    let Some(mut record) = tx.project_data(project_of(after)) else { return Ok(()) };
-    if counter(before) == counter(after) {
+    record_all(tx, project_of(after), [(before, counter(after))])
+}
+
+/// Records that restarts raise the counters of some services of a project, each to the value beside it. This may precede the
+/// restarts, so that the record is written once for all: [`forget_if_reused`] covers a restart that never happens.
+pub fn record_all<'s>(
+    tx: &mut Transaction,
+    project: &str,
+    restarts: impl IntoIterator<Item = (&'s Service, u64)>,
+) -> Result<(), Error> {
+    let Some(mut record) = tx.project_data(project) else { return Ok(()) };
+
+    let mut has_changed = false;
+    for (service, last) in restarts {
+        let present = counter(service);
+        let earlier = record.restarts.get(service.id.as_str()).copied();
+
+        let is_recorded = earlier.is_some_and(|known| known.first <= present && known.last == last);
+        if last <= present || is_recorded {
+            continue;
+        }
+
+        let first =
+            earlier.filter(|known| known.last == present).map_or(present, |known| known.first);
+        record.restarts.insert(service.id.to_string(), RestartCounters { first, last });
+        has_changed = true;
+    }
+    if !has_changed {
         return Ok(());
     }
 
-    let first = match record.restarts.get(after.id.as_str()) {
-        Some(earlier_restarts) if earlier_restarts.last == counter(before) => {
-            earlier_restarts.first
-        }
-        Some(_) | None => counter(before),
-    };
-    record.restarts.insert(after.id.to_string(), RestartCounters { first, last: counter(after) });
     record.restarts.retain(|id, _| tx.service(&id.as_str().into()).is_some());
-
-    Ok(tx.put_project_data(project_of(after), Some(&record))?)
+    Ok(tx.put_project_data(project, Some(&record))?)
 }
 
 /// Forgets the restarts of a service if an update raises its counter to a value that a restart has had. That happens

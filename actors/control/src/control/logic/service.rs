@@ -98,6 +98,8 @@ pub enum UpdateKind {
     Update,
     /// The spec in the request, which completes the present one. A rollback passes over both.
     Completion,
+    /// The spec in the request, whose counter of forced updates only a restart has raised.
+    Restart,
     /// The previous spec. The one in the request is checked and then ignored.
     Rollback,
 }
@@ -118,7 +120,9 @@ pub fn update(
     check_change(transaction, &stored, &requested)?;
 
     let mut service = match direction {
-        UpdateKind::Update => with_new_spec(transaction, &stored, requested, version)?,
+        UpdateKind::Update | UpdateKind::Restart => {
+            with_new_spec(transaction, &stored, requested, version)?
+        }
         UpdateKind::Completion => Service {
             previous_spec: stored.previous_spec.clone(),
             previous_spec_version: stored.previous_spec_version,
@@ -137,7 +141,9 @@ pub fn update(
     follow_stable_spec(transaction, &stored, &mut service);
     follow_canary_spec(&stored, &mut service, valid.is_restored, now);
     workloads::check_trial(&stored, &service)?;
-    restart_counters::forget_if_reused(transaction, &stored, &service)?;
+    if direction != UpdateKind::Restart {
+        restart_counters::forget_if_reused(transaction, &stored, &service)?;
+    }
 
     let specs_max = updates::specs_max(transaction);
     service.history = history_up_to(specs_max, &stored, &service, now);

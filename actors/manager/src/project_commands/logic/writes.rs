@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use actors_state::store::{Transaction, View};
-use project_plan::{Fault, edited_spec};
+use project_plan::{Fault, edited_spec, finished_stages};
 use prost_types::Timestamp;
 use protocol::{
     objects::Service,
     release::ClientProgram,
-    swarm::{CommandStep, ProjectCommand, command_step::RemovedKind},
+    swarm::{
+        CommandStep, ProjectCommand,
+        command_step::{Action, RemovedKind},
+    },
 };
 
 use super::rights::CommandRights;
@@ -23,6 +26,24 @@ use crate::{
     },
     stacks::logic::{data_record, submit::forget},
 };
+
+/// Records the restarts of the stage that begins. One write for each would make the time grow with the square of the services.
+pub(crate) fn record_restarts(tx: &mut Transaction, command: &ProjectCommand) -> Result<(), Error> {
+    let stage = command.stages.get(finished_stages(command));
+
+    let mut restarts = Vec::new();
+    for step in stage.iter().flat_map(|stage| &stage.steps) {
+        if let Some(Action::Start(start)) = &step.action
+            && let Some(counter) = start.force_update
+            && let Some(service) = tx.service(&step.id.as_str().into())
+        {
+            restarts.push((service.clone(), counter));
+        }
+    }
+
+    let restarts = restarts.iter().map(|(service, counter)| (&**service, *counter));
+    restart_counters::record_all(tx, &command.project, restarts)
+}
 
 /// Stops, starts or restarts the service of a step. Returns the version of its spec.
 pub(crate) fn change_service(
@@ -42,8 +63,9 @@ pub(crate) fn change_service(
             &step.id,
             ClientProgram::Swarmctl,
         )?;
-        service::update(tx, &step.id, before.meta.version, &valid, UpdateKind::Update, now)?;
+        service::update(tx, &step.id, before.meta.version, &valid, UpdateKind::Restart, now)?;
 
+        // Something may have changed the counter or the record since the stage began.
         let after = service::get(tx, &step.id)?.clone();
         restart_counters::record(tx, &before, &after)?;
     }

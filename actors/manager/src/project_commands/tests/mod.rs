@@ -11,8 +11,8 @@ use protocol::{
     operator::{self, Operator, OperatorRole},
     swarm::{
         CommandRequest, ListLocalVolumesResponse, LocalVolume, Project, ProjectCommand,
-        ProjectData, ProjectService, RemoveVerb, RestartCounters, RevisionAuthor, RolloutStep,
-        Stack, StackRevision, StartVerb, StopManner, StopVerb,
+        ProjectData, ProjectRecord, ProjectService, RemoveVerb, RestartCounters, RevisionAuthor,
+        RolloutStep, Stack, StackRevision, StartVerb, StopManner, StopVerb,
         command_request::Verb,
         command_step::{Action, RemovedKind},
         project_command,
@@ -311,6 +311,20 @@ fn repeated_restart_step_raises_the_counter_once_and_records_it() {
 
     let record = rig.view.project_data(PROJECT).unwrap();
     assert_eq!(record.restarts["web"], RestartCounters { first: 0, last: 2 });
+}
+
+#[test]
+fn restarts_of_a_stage_are_recorded_in_one_write_before_its_steps() {
+    let mut rig = CommandRig::new();
+    let command = rig.submit(restart(), &["db", "web"]).unwrap();
+
+    rig.write(|tx| writes::record_restarts(tx, &command)).unwrap();
+    let recorded_at = rig.view.state_version::<ProjectRecord>(PROJECT);
+    assert_eq!(rig.view.project_data(PROJECT).unwrap().restarts.len(), 2);
+    rig.do_changes(&command).unwrap();
+
+    assert!(recorded_at.is_some());
+    assert_eq!(rig.view.state_version::<ProjectRecord>(PROJECT), recorded_at);
 }
 
 #[test]
