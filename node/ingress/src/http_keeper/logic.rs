@@ -24,6 +24,16 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the proxy is asked while a task waits for the end of its connections.
 pub(super) const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The rest after a round is this many times as long as the round, up to [`REST_MAX`].
+const REST_FACTOR: u32 = 9;
+const REST_MAX: Duration = Duration::from_millis(150);
+
+/// Returns the pause after a round. Each round carries all tasks, so without a pause, a restart of many tasks would keep
+/// a processor busy with rounds.
+pub(super) fn rest_after(round: Duration) -> Duration {
+    (round * REST_FACTOR).min(REST_MAX)
+}
+
 /// Why a round is requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum UpdateReason {

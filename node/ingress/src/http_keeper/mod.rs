@@ -20,7 +20,12 @@ use actors_runtime::{
 };
 use node_os::blocking::spawn_blocking;
 use protocol::swarm::ProxyStatus;
-use tokio::{io::AsyncReadExt, net::UnixStream, sync::watch, time::sleep};
+use tokio::{
+    io::AsyncReadExt,
+    net::UnixStream,
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 use self::{
     driver::{ProxyDriver, RoundOutcome},
@@ -158,12 +163,18 @@ impl HttpKeeper {
         let mut driver = self.driver.take().expect("the schedule allows one round at a time");
         let is_subscribed = self.demand_reader.is_some();
 
-        let round = spawn_blocking(move || {
+        let began = Instant::now();
+        let work = spawn_blocking(move || {
             let outcome = driver.run_round();
             let needs_subscription = outcome.has_answered && !is_subscribed;
             let demand = if needs_subscription { driver.subscribe_to_demand().ok() } else { None };
             FinishedRound { driver, outcome, demand }
         });
+        let round = async move {
+            let joined = work.await;
+            sleep(logic::rest_after(began.elapsed())).await;
+            joined
+        };
 
         self.step = Some(AbortOnDrop::spawn(ctx, round, |keeper, joined, ctx| match joined {
             Ok(round) => keeper.finish_round(round, ctx),

@@ -7,6 +7,7 @@
 use std::{
     io::{self, ErrorKind},
     net::{IpAddr, Ipv4Addr},
+    time::Duration,
 };
 
 use actors_agent::published_ports::{
@@ -200,4 +201,11 @@ fn failed_start_outranks_a_closed_port_which_outranks_the_access_log() {
     assert_eq!(log_fails().worst().unwrap(), "cannot write the access log: full");
     assert_eq!(port_fails_too().worst().unwrap(), "taken");
     assert_eq!(all_fail.worst().unwrap(), "cannot start the proxy: crash");
+}
+
+#[test]
+fn rest_grows_with_the_round_up_to_a_limit() {
+    let rest = |milliseconds| rest_after(Duration::from_millis(milliseconds)).as_millis();
+
+    assert_eq!([0, 10, 5_000].map(rest), [0, 90, 150]);
 }
