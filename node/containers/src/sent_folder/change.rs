@@ -222,7 +222,7 @@ impl VolumeFolder {
             let update = Update { image: &wish.image, layer, confinement, need, unix_seconds };
             let merged = self.merge(&mut locked, &update);
             // What is left there only takes space, and the next change deletes it too.
-            Staging::discard(&self.beside).ok();
+            Staging::mark_used(&self.beside).ok();
             conflicts = merged?;
         }
 

@@ -52,6 +52,7 @@ impl FolderChange<'_> {
         } else if step.found.is_folder() {
             self.files.remove_empty_folder(path)
         } else {
+            self.staging.hold_outdated(path, self.files);
             self.files.remove_file(path)
         }
     }
@@ -70,6 +71,9 @@ impl FolderChange<'_> {
         match wanted.kind() {
             Kind::File => {
                 let staged = self.staging.file(path).ok_or(io::ErrorKind::NotFound)?;
+                if !step.saves_old {
+                    self.staging.hold_outdated(path, self.files);
+                }
                 self.files.move_in(&staged, path, access)
             }
             Kind::Folder => self.files.create_folder(path, access),

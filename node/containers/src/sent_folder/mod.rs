@@ -171,7 +171,13 @@ pub(crate) async fn update(
     let is_run = wish.service.is_none();
     let change =
         move |folder: &VolumeFolder| folder.change(&wish, &layer, &confinement, unix_seconds());
-    match blocking(&folder, change).await {
+    let changed = blocking(&folder, change).await;
+
+    // The task does not wait for this.
+    let beside = folder.beside().to_owned();
+    drop(spawn_blocking(move || Staging::delete_used(&beside)));
+
+    match changed {
         Ok(conflicts) => match describe_conflicts(volume, &conflicts) {
             // A service is better off with old files than stopped, but a migration is not.
             Some(remark) if is_run => Err(ExecutorError::Failed(remark)),

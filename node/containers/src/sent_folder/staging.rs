@@ -2,8 +2,11 @@
 //!
 //! The change itself then only renames them. All of them reach the disk in one flush before that: after a power loss, an
 //! incomplete file in the volume would look like one that a task has written.
+//!
+//! The old files get a second name here, and are deleted after the change. Freeing their space takes longer than all renames.
 
 use std::{
+    cell::Cell,
     collections::BTreeMap,
     fs::{self, DirBuilder, File},
     io::{self, ErrorKind},
@@ -17,9 +20,11 @@ use prost::Message;
 use protocol::swarm::{FolderListing, listed_entry::Kind};
 use rustix::fs::{statvfs, syncfs};
 
-use super::layer::Layer;
+use super::{layer::Layer, volume_files::VolumeFiles};
 
 const FOLDER: &str = "swarm-staged";
+/// The name of the folder after the change, until it is deleted.
+const USED_FOLDER: &str = "swarm-staged-used";
 const LAYER_FILE: &str = "layer";
 const LISTING_FILE: &str = "listing";
 
@@ -31,6 +36,7 @@ pub(super) struct Staging {
     folder: PathBuf,
     /// The content of the image. A staged file is named after its position here.
     pub(super) listing: FolderListing,
+    held_count: Cell<usize>,
 }
 
 impl Staging {
@@ -58,12 +64,14 @@ impl Staging {
         {
             fs::remove_file(folder.join(IMAGE_FILE))?;
             sync_folder(&folder)?;
-            return Ok(Self { folder, listing });
+            return Ok(Self { folder, listing, held_count: Cell::new(0) });
         }
 
         Self::discard(beside)?;
+        // The new files may need the room.
+        Self::delete_used(beside).ok();
         DirBuilder::new().mode(0o700).create(&folder)?;
-        Ok(Self { folder, listing: layer.listing()? })
+        Ok(Self { folder, listing: layer.listing()?, held_count: Cell::new(0) })
     }
 
     /// Deletes all staged files.
@@ -73,6 +81,25 @@ impl Staging {
         // The marker goes first, so that an interrupted removal leaves nothing that looks complete.
         ignore_absence(fs::remove_file(folder.join(IMAGE_FILE)))?;
         ignore_absence(fs::remove_dir_all(folder))
+    }
+
+    /// Moves the folder out of the way, for [`Self::delete_used`].
+    pub(super) fn mark_used(beside: &Path) -> io::Result<()> {
+        fs::rename(beside.join(FOLDER), beside.join(USED_FOLDER))
+    }
+
+    /// Deletes what the last change has left. It needs no lock.
+    pub(super) fn delete_used(beside: &Path) -> io::Result<()> {
+        ignore_absence(fs::remove_dir_all(beside.join(USED_FOLDER)))
+    }
+
+    /// Gives a second name to a file of the volume that is about to be replaced or removed. It must not be called earlier:
+    /// a new name counts as a change of a database, whose saved journals would then be discarded.
+    pub(super) fn hold_outdated(&self, path: &[u8], files: &VolumeFiles) {
+        let number = self.held_count.replace(self.held_count.get() + 1);
+
+        // Without the name, the change is only slower.
+        files.link(path, &self.folder.join(format!("old-{number}"))).ok();
     }
 
     /// Returns where the file with a path of the volume is staged; `None` if the image has no file there.

@@ -9,7 +9,7 @@ use super::{TestVolume, layer};
 use crate::{
     engine::confinement::Confinement,
     sent_folder::{
-        staging::check_room,
+        staging::{Staging, check_room},
         volume_files::{NewAccess, VolumeFiles},
     },
 };
@@ -40,6 +40,24 @@ fn prepared_files_stay_outside_the_volume_until_the_task_renames_them() {
     assert_eq!(volume.files(), NEW);
     assert!(staged.contains(&volume.data().join("a").metadata().unwrap().ino()));
     assert!(staged_inodes(&volume).is_empty());
+}
+
+#[test]
+fn space_of_replaced_files_is_freed_only_after_the_change() {
+    // The first change keeps the old files, because no image is known to have them.
+    let volume = prepared_volume();
+    volume.start("web", NEW);
+    let replaced = fs::File::open(volume.data().join("a")).unwrap();
+    let names = || replaced.metadata().unwrap().nlink();
+
+    let newest = "a=3 b=3 same=1";
+    volume.announce(newest, false);
+    volume.start("web", newest);
+    assert_eq!(names(), 1);
+    assert_eq!(volume.data().join("same").metadata().unwrap().nlink(), 1);
+
+    Staging::delete_used(volume.top.path()).unwrap();
+    assert_eq!(names(), 0);
 }
 
 #[test]
