@@ -12,7 +12,7 @@ services:
   printer:
     image: swarm-bench:1
     stop_signal: SIGKILL
-    command: sh -c 'busybox seq -f \"line %g of the log\" 200000; exec busybox sleep 1d'
+    command: sh -c 'busybox seq 200000 | busybox sed \"s/.*/line & of the log/\"; exec busybox sleep 1d'
     volumes: ['data:/data']
 volumes: {data: }
 ";
@@ -72,20 +72,35 @@ struct Project<'a> {
 }
 
 pub(crate) fn compare_jobs() {
+    with_project(|project| {
+        project.time("head -c 400000000 /dev/urandom >large");
+        project.time("until swarmctl logs --tail 1 printer | grep -q 200000; do sleep 1; done");
+
+        for job in JOBS {
+            let measure_round =
+                |_| Round { ours: project.copy(job.ours), peer: project.copy(job.peer) };
+            print_median(job.what, job.peer_name, (0..ROUNDS).map(measure_round).collect());
+        }
+    });
+}
+
+pub(crate) fn compare_sent_folder() {
+    with_project(|project| {
+        project.write_site(0);
+        project.time("rsync -a site/ mirror; swarmctl up --wait --send-files");
+        project.compare_sent_folder();
+    });
+}
+
+/// Deploys the project, with one file in its sent folder, for a measurement.
+fn with_project(measure: impl FnOnce(&Project<'_>)) {
     let hosts = Hosts::start(1);
     let folder = tempfile::tempdir().expect("a folder");
     let project = Project { hosts: &hosts, folder: folder.path() };
     fs::write(folder.path().join("compose.yml"), FILE).expect("a file");
-    project.write_site(0);
-    project.time("head -c 400000000 /dev/urandom >large; rsync -a site/ mirror");
-    project.time("swarmctl up --wait --send-files");
+    project.time("mkdir site; echo index >site/index; swarmctl up --wait --send-files");
 
-    for job in JOBS {
-        let measure_round =
-            |_| Round { ours: project.copy(job.ours), peer: project.copy(job.peer) };
-        print_median(job.what, job.peer_name, (0..ROUNDS).map(measure_round).collect());
-    }
-    project.compare_sent_folder();
+    measure(&project);
 }
 
 impl Project<'_> {
@@ -115,35 +130,38 @@ impl Project<'_> {
         }
     }
 
-    /// Changes all files of the sent folder, and compares `up` with `rsync`. Both flush the files to the disk.
+    /// Changes all files of the sent folder, and compares `up` with `rsync`. Both flush the files to the disk. `up` counts
+    /// until the new container has started, because it then only watches that container for some seconds.
     fn compare_sent_folder(&self) {
         let mut rounds = Vec::new();
-        let mut longest_outage = Duration::ZERO;
+        let mut outages = Vec::new();
         for version in 1..=ROUNDS {
             self.write_site(version);
+            self.time("sync");
 
             let began = unix_time();
-            let ours = self.copy("swarmctl up --wait --send-files");
-            longest_outage = longest_outage.max(self.outage_since(began));
-            rounds.push(Round { ours, peer: self.copy("rsync -a site/ mirror; sync -f mirror") });
+            self.time("swarmctl up --wait --send-files");
+            let started = self.last_event("start", began);
+            outages.push(started - self.last_event("die", began));
+
+            let peer = self.copy("rsync -a site/ mirror; sync -f mirror");
+            rounds.push(Round { ours: started - began, peer });
         }
 
         print_median("up with 20,000 changed files in a sent folder", "rsync", rounds);
-        println!("its longest outage: {:.2} s", longest_outage.as_secs_f64());
+        outages.sort_by(f64::total_cmp);
+        println!("its outages in seconds: {outages:.2?}");
     }
 
-    /// Returns the time from the end of the site's old container to the start of its new one, by the engine's events.
-    fn outage_since(&self, began: f64) -> Duration {
-        let time_of = |event: &str| {
-            let period = format!("--since {began} --until {}", unix_time());
-            let filters =
-                format!("--filter event={event} --filter label=com.docker.compose.service=site");
-            let list = format!("events {period} {filters} --format {{{{.TimeNano}}}}");
-            let times = self.hosts.docker(MANAGER, &list);
-            let last = times.lines().last().expect("the container was replaced");
-            Duration::from_nanos(last.parse().expect("a number"))
-        };
+    /// Returns the wall time in seconds at which the engine has last had an event for the site's containers.
+    fn last_event(&self, event: &str, since: f64) -> f64 {
+        let period = format!("--since {since} --until {}", unix_time());
+        let filters =
+            format!("--filter event={event} --filter label=com.docker.compose.service=site");
+        let list = format!("events {period} {filters} --format {{{{.TimeNano}}}}");
 
-        time_of("start").saturating_sub(time_of("die"))
+        let times = self.hosts.docker(MANAGER, &list);
+        let last = times.lines().last().expect("the container was replaced");
+        Duration::from_nanos(last.parse().expect("a number")).as_secs_f64()
     }
 }

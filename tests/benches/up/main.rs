@@ -1,6 +1,6 @@
 //! Compares `swarmctl up` on three hosts with `docker-compose up` on one, and pushes a large image.
 //! `cargo bench -p tests --bench up` prints the figures, or those of the parts that its arguments
-//! name: `daily`, `daily-checked`, `first`, `bulk`, `edit`, `unchanged` and `large`. It needs root, Docker Engine, `docker-compose`
+//! name: `daily`, `daily-checked`, `first`, `bulk`, `sent`, `edit`, `unchanged` and `large`. It needs root, Docker Engine, `docker-compose`
 //! and `rsync`.
 
 mod bulk;
@@ -26,7 +26,8 @@ use std::{
 use common::binary;
 use hosts::{Hosts, IMAGE};
 
-const PARTS: [&str; 7] = ["daily", "daily-checked", "first", "bulk", "edit", "unchanged", "large"];
+const PARTS: [&str; 8] =
+    ["daily", "daily-checked", "first", "bulk", "sent", "edit", "unchanged", "large"];
 
 const NODES: usize = 3;
 const ROUNDS: usize = 5;
@@ -212,6 +213,9 @@ fn main() {
     }
     if is_wanted("bulk") {
         bulk::compare_jobs();
+    }
+    if is_wanted("sent") {
+        bulk::compare_sent_folder();
     }
     if !["edit", "unchanged", "large"].into_iter().any(is_wanted) {
         return;
