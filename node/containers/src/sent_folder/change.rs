@@ -221,7 +221,7 @@ impl VolumeFolder {
         if need != Need::Nothing {
             let update = Update { image: &wish.image, layer, confinement, need, unix_seconds };
             let merged = self.merge(&mut locked, &update);
-            // What is left there only takes space, and the next change deletes it too.
+            // If this fails, the next change discards the folder.
             Staging::mark_used(&self.beside).ok();
             conflicts = merged?;
         }

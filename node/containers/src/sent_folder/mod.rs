@@ -124,8 +124,21 @@ async fn prepare(node: &NodeEngine, folder: &VolumeFolder, image: String) -> io:
         return Ok(());
     }
 
-    let layer = Layer::download(&node.config.images, &image, folder.beside(), u64::MAX).await?;
+    let layer = download(node, folder, &image).await?;
     blocking(folder, move |folder| folder.prepare(&image, &layer)).await
+}
+
+/// Gets the layer for a change. It may need the room of what the last change has left.
+async fn download(node: &NodeEngine, folder: &VolumeFolder, image: &str) -> io::Result<Layer> {
+    blocking(folder, |folder| Staging::delete_used(folder.beside())).await.ok();
+
+    Layer::download(&node.config.images, image, folder.beside(), u64::MAX).await
+}
+
+/// Frees the space of the files that a change has replaced. No task waits for that.
+fn delete_used_in_background(folder: &VolumeFolder) {
+    let beside = folder.beside().to_owned();
+    drop(spawn_blocking(move || Staging::delete_used(&beside)));
 }
 
 /// Returns some of the paths that count as data in a listed volume.
@@ -157,27 +170,21 @@ pub(crate) async fn update(
     if logic::need(&record, &wish, unix_seconds()) == Need::Nothing {
         // Only a later rollback needs the wish, so a full disk does not hold up the task.
         blocking(&folder, move |folder| folder.note_wish(&wish)).await.ok();
+        delete_used_in_background(&folder);
         return Ok(None);
     }
 
     let layer = match Staging::prepared_layer(folder.beside(), &wish.image) {
         Some(layer) => layer,
-        None => {
-            let download =
-                Layer::download(&node.config.images, &wish.image, folder.beside(), u64::MAX);
-            download.await.map_err(failed)?
-        }
+        None => download(node, &folder, &wish.image).await.map_err(failed)?,
     };
     let is_run = wish.service.is_none();
-    let change =
-        move |folder: &VolumeFolder| folder.change(&wish, &layer, &confinement, unix_seconds());
-    let changed = blocking(&folder, change).await;
-
-    // The task does not wait for this.
-    let beside = folder.beside().to_owned();
-    drop(spawn_blocking(move || Staging::delete_used(&beside)));
-
-    match changed {
+    let change = move |folder: &VolumeFolder| {
+        let changed = folder.change(&wish, &layer, &confinement, unix_seconds());
+        delete_used_in_background(folder);
+        changed
+    };
+    match blocking(&folder, change).await {
         Ok(conflicts) => match describe_conflicts(volume, &conflicts) {
             // A service is better off with old files than stopped, but a migration is not.
             Some(remark) if is_run => Err(ExecutorError::Failed(remark)),

@@ -68,7 +68,7 @@ impl Staging {
         }
 
         Self::discard(beside)?;
-        // The new files may need the room.
+        // `mark_used` needs its name.
         Self::delete_used(beside).ok();
         DirBuilder::new().mode(0o700).create(&folder)?;
         Ok(Self { folder, listing: layer.listing()?, held_count: Cell::new(0) })

@@ -10,7 +10,7 @@ mod logic;
 #[cfg(test)]
 mod tests;
 
-use std::{os::unix::net, path::PathBuf, sync::Arc};
+use std::{os::unix::net, path::PathBuf, sync::Arc, time::Duration};
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, fut::wrap_future};
 use actors_agent::agent::{AbortOnDrop, traits::ProxyChannels};
@@ -164,35 +164,34 @@ impl HttpKeeper {
         let is_subscribed = self.demand_reader.is_some();
 
         let began = Instant::now();
-        let work = spawn_blocking(move || {
+        let round = spawn_blocking(move || {
             let outcome = driver.run_round();
             let needs_subscription = outcome.has_answered && !is_subscribed;
             let demand = if needs_subscription { driver.subscribe_to_demand().ok() } else { None };
             FinishedRound { driver, outcome, demand }
         });
-        let round = async move {
-            let joined = work.await;
-            sleep(logic::rest_after(began.elapsed())).await;
-            joined
-        };
 
-        self.step = Some(AbortOnDrop::spawn(ctx, round, |keeper, joined, ctx| match joined {
-            Ok(round) => keeper.finish_round(round, ctx),
+        self.step = Some(AbortOnDrop::spawn(ctx, round, move |keeper, joined, ctx| match joined {
+            Ok(round) => keeper.finish_round(round, began.elapsed(), ctx),
             Err(panic) => fail(&panic),
         }));
     }
 
-    /// Continues on the actor's thread after a round. The driver, which the round had on its own
-    /// thread, is put back first, because the next round may start at once.
-    fn finish_round(&mut self, round: FinishedRound, ctx: &mut Context<Self>) {
+    /// Continues on the actor's thread after a round, which has taken the time `duration`. For the schedule, the round
+    /// ends only after a rest.
+    fn finish_round(&mut self, round: FinishedRound, duration: Duration, ctx: &mut Context<Self>) {
         self.driver = Some(round.driver);
         self.publish(round.outcome.status);
         if let Some(subscription) = round.demand {
             self.follow_demand(subscription, ctx);
         }
 
-        let next = self.schedule.finish(round.outcome.poll_interval);
-        self.schedule_round(next, ctx);
+        let poll_interval = round.outcome.poll_interval;
+        let rest = sleep(logic::rest_after(duration));
+        self.step = Some(AbortOnDrop::spawn(ctx, rest, move |keeper, (), ctx| {
+            let next = keeper.schedule.finish(poll_interval);
+            keeper.schedule_round(next, ctx);
+        }));
     }
 
     /// Passes the status to the agent. An error is logged when it changes, not in every round.

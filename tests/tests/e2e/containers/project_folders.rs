@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::PermissionsExt};
 
 use super::project_machine::Machine;
-use crate::{docker_engine::IMAGE, volume_data::assert_has};
+use crate::{daemon::eventually, docker_engine::IMAGE, volume_data::assert_has};
 
 const UP: &str = "up --send-files";
 
@@ -36,6 +36,14 @@ fn local_files_stay_out_of_a_folder_that_tasks_have_filled() {
 
     assert_eq!(machine.shell("web", "cat /code/app /code/data/db/*"), "tworows");
     assert_has(&output, "./data/db/table_map are not sent");
+
+    let volume = machine.engine.docker("volume ls --quiet");
+    let beside = machine.engine.folder().join("data/volumes").join(volume);
+    assert!(beside.join("swarm-sent").exists());
+    eventually("the deletion of the replaced files", || {
+        let left = ["swarm-staged", "swarm-staged-used"].map(|name| beside.join(name).exists());
+        if left.contains(&true) { Err(format!("{left:?}")) } else { Ok(()) }
+    });
 }
 
 fn changes_arrive_and_roll_back(machine: &Machine) {

@@ -30,19 +30,13 @@ pub fn record_all<'s>(
     let Some(mut record) = tx.project_data(project) else { return Ok(()) };
 
     let mut has_changed = false;
-    for (service, last) in restarts {
-        let present = counter(service);
-        let earlier = record.restarts.get(service.id.as_str()).copied();
+    for (service, new_counter) in restarts {
+        let recorded = record.restarts.get(service.id.as_str()).copied();
 
-        let is_recorded = earlier.is_some_and(|known| known.first <= present && known.last == last);
-        if last <= present || is_recorded {
-            continue;
+        if let Some(range) = range_with_restart(recorded, counter(service), new_counter) {
+            record.restarts.insert(service.id.to_string(), range);
+            has_changed = true;
         }
-
-        let first =
-            earlier.filter(|known| known.last == present).map_or(present, |known| known.first);
-        record.restarts.insert(service.id.to_string(), RestartCounters { first, last });
-        has_changed = true;
     }
     if !has_changed {
         return Ok(());
@@ -50,6 +44,25 @@ pub fn record_all<'s>(
 
     record.restarts.retain(|id, _| tx.service(&id.as_str().into()).is_some());
     Ok(tx.put_project_data(project, Some(&record))?)
+}
+
+/// Returns the range to record for a restart from `old_counter` to `new_counter`; `None` if there is nothing new to record.
+fn range_with_restart(
+    recorded: Option<RestartCounters>,
+    old_counter: u64,
+    new_counter: u64,
+) -> Option<RestartCounters> {
+    if new_counter <= old_counter {
+        return None;
+    }
+
+    match recorded {
+        Some(range) if range.first <= old_counter && range.last == new_counter => None,
+        Some(range) if range.last == old_counter => {
+            Some(RestartCounters { last: new_counter, ..range })
+        }
+        Some(_) | None => Some(RestartCounters { first: old_counter, last: new_counter }),
+    }
 }
 
 /// Forgets the restarts of a service if an update raises its counter to a value that a restart has had. That happens

@@ -98,7 +98,7 @@ pub enum UpdateKind {
     Update,
     /// The spec in the request, which completes the present one. A rollback passes over both.
     Completion,
-    /// The spec in the request, whose counter of forced updates only a restart has raised.
+    /// The spec in the request. If its counter of forced updates is higher, that is for a restart, which the caller records.
     Restart,
     /// The previous spec. The one in the request is checked and then ignored.
     Rollback,

@@ -105,21 +105,15 @@ impl ServiceWrite {
             let id = reserved_ids::take(tx, valid.spec(), random)?;
             return service::create(tx, id, &valid, now);
         };
-        service::update(
-            tx,
-            &step.service_id,
-            before.meta.version,
-            &valid,
-            UpdateKind::Update,
-            now,
-        )?;
+        let kind = if is_restart(step.cause()) { UpdateKind::Restart } else { UpdateKind::Update };
+        service::update(tx, &step.service_id, before.meta.version, &valid, kind, now)?;
 
         if chores.is_some_and(|chores| stops_service(chores, &step.name)) {
             undo_stop_in_previous_spec(tx, &step.service_id)?;
         }
 
         // Recording the update as a restart lets the new tasks take over the containers of the old ones.
-        if is_restart(step.cause()) {
+        if kind == UpdateKind::Restart {
             let after = service::get(tx, &step.service_id)?.clone();
             restart_counters::record(tx, &before, &after)?;
         }

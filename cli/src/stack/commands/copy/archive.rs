@@ -48,7 +48,9 @@ fn append_file(archive: &mut tar::Builder<impl Write>, name: &Path, file: File) 
 
     let has_shrunk = data.limit() > 0;
     if has_shrunk {
-        return Err(io::Error::other("it changed while it was being read; try again"));
+        return Err(io::Error::other(
+            "it has shrunk during the copy, which is now incomplete: try again",
+        ));
     }
     Ok(())
 }
