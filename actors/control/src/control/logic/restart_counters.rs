@@ -21,7 +21,7 @@ pub fn record(tx: &mut Transaction, before: &Service, after: &Service) -> Result
 }
 
 /// Records that restarts raise the counters of some services of a project, each to the value beside it. This may precede the
-/// restarts, so that the record is written once for all: [`forget_if_reused`] covers a restart that never happens.
+/// restarts, so that the record is written once for all: `forget_if_reused` covers a restart that never happens.
 pub fn record_all<'s>(
     tx: &mut Transaction,
     project: &str,
