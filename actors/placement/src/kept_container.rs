@@ -9,6 +9,7 @@ use protocol::{
     id::TaskId,
     objects::{Node, Service, Task, TaskState},
     release::{NodeProgram, ReleaseAge},
+    swarm::RestartCounters,
     wire::{ContainerSpec, TaskSpec},
 };
 use rollout::{NAMESPACE_LABEL, payload::versions::without_number};
@@ -175,6 +176,13 @@ fn names_its_task(container: &ContainerSpec) -> bool {
     texts.iter().any(|text| text.contains(".Task.ID") || text.contains(".Task.Name"))
 }
 
+/// Returns the values of a service's counter of forced updates that come from restarts.
+pub fn recorded_restarts(view: &View, project: &str, service: &Service) -> Option<RestartCounters> {
+    let record = view.shared_project(project)?;
+
+    record.data.as_ref()?.restarts.get(service.id.as_str()).copied()
+}
+
 /// Whether something other than a restart has forced the new task, such as `up --force-recreate`.
 fn is_forced_to_change(view: &View, service: &Service, earlier: &Task, task: &Task) -> bool {
     let counters = [earlier.spec.force_update, task.spec.force_update];
@@ -183,8 +191,7 @@ fn is_forced_to_change(view: &View, service: &Service, earlier: &Task, task: &Ta
     }
 
     let project = service.spec.label(NAMESPACE_LABEL).unwrap_or_default();
-    let record = view.project_data(project).unwrap_or_default();
-    let Some(restarts) = record.restarts.get(service.id.as_str()) else { return true };
+    let Some(restarts) = recorded_restarts(view, project, service) else { return true };
 
     !counters.iter().all(|counter| (restarts.first..=restarts.last).contains(counter))
 }
@@ -233,8 +240,7 @@ mod tests {
     use protocol::{
         swarm::{
             ContainerExit, ContainerRestarts, CopyExpectation, CopyIdentity, CopyRecord,
-            ProjectData, RestartCounters, VolumeRecord, container_exit::Cause,
-            container_restarts::Phase,
+            ProjectData, VolumeRecord, container_exit::Cause, container_restarts::Phase,
         },
         wire::{
             self, Annotations, ContainerStatus, Mount, ServiceSpec, UpdateConfig, mount::Type,

@@ -24,15 +24,16 @@ pub fn provenance(view: &View, task: &Task) -> Option<TaskProvenance> {
     }
 
     // The data of a preview need not be found again. A run is not in the record, and may mount any folder.
-    let record = view.project_data(&task.facts().project)?;
-    let is_recorded = record.uses.iter().any(|one| one.service == service.name());
-    if record.is_disposable() || !(is_recorded || is_project_server(view, task)) {
+    let project = view.shared_project(&task.facts().project)?;
+    let record = project.data.as_ref()?;
+    let is_recorded = || record.uses.iter().any(|one| one.service == service.name());
+    if record.is_disposable() || !(is_project_server(view, task) || is_recorded()) {
         return None;
     }
 
     Some(TaskProvenance {
         generation: unix_nanos(task.meta.created_at.as_ref()?),
-        origin: record.origin,
+        origin: record.origin.clone(),
         is_global: matches!(service.spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_))),
     })
 }

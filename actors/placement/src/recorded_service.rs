@@ -1,5 +1,7 @@
 //! Finds the record of a service's project, and with it the facts of the service's pin and mounts.
 
+use std::sync::Arc;
+
 use actors_state::store::View;
 use project_plan::facts::{lift, places_or_lifted};
 use protocol::{
@@ -14,7 +16,7 @@ pub(crate) struct RecordedService {
     pub(crate) project: String,
     /// Its name in the record.
     pub(crate) name: String,
-    pub(crate) record: ProjectRecord,
+    pub(crate) record: Arc<ProjectRecord>,
 }
 
 impl RecordedService {
@@ -28,7 +30,7 @@ impl RecordedService {
     /// Finds the record of the stack that a spec names.
     pub(crate) fn of_spec(view: &View, spec: &ServiceSpec) -> Option<Self> {
         let project = spec.label(NAMESPACE_LABEL)?;
-        let record = view.project(project)?;
+        let record = view.shared_project(project)?;
 
         Some(Self { project: project.to_owned(), name: spec.name().to_owned(), record })
     }

@@ -52,6 +52,6 @@ fn declared_by_project(view: &View, service: &Service) -> Vec<String> {
         return Vec::new();
     }
 
-    let data = view.project_data(&member.spec.facts().project);
-    data.unwrap_or_default().external_volumes
+    let record = view.shared_project(&member.spec.facts().project).unwrap_or_default();
+    record.data.as_ref().map(|data| data.external_volumes.clone()).unwrap_or_default()
 }

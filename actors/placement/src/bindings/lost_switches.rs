@@ -80,7 +80,7 @@ pub fn is_report_due(view: &View, survey: &RestoredFolders) -> bool {
 pub fn describe_wait(view: &View, task: &Task) -> Option<Sentence> {
     let service = view.service(&task.service_id)?;
     let RecordedService { project, name, record } = RecordedService::of(view, service)?;
-    let data = record.data?;
+    let data = record.data.as_ref()?;
     let survey = data.restored_folders.as_ref()?;
 
     // A task whose node is away cannot start anyway, and has other remedies.
@@ -90,12 +90,12 @@ pub fn describe_wait(view: &View, task: &Task) -> Option<Sentence> {
     }
 
     let mut lost = data.lost_places().filter(|place| place.service == name);
-    if let Some(why) = lost.find_map(|place| describe_switch(view, &project, &data, place)) {
+    if let Some(why) = lost.find_map(|place| describe_switch(view, &project, data, place)) {
         return Some(Sentence::new(StatusReason::DataAwaited, why));
     }
 
     let own_node = pinned_node.unwrap_or(task.node_id.as_str());
-    let unbound = unbound_uses(service, task, &data);
+    let unbound = unbound_uses(service, task, data);
     let mut uses = data.uses.iter().filter(|one| one.service == name).chain(&unbound);
     let why = uses.find_map(|one| describe_due_report(view, survey, one, own_node))?;
     Some(Sentence::new(StatusReason::DataAwaited, why))

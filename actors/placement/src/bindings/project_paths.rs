@@ -19,7 +19,7 @@ pub fn all(view: &View) -> Vec<ProjectPath> {
 
 /// Returns the paths of one project, on all nodes.
 pub fn of_project(view: &View, project: &str) -> Vec<ProjectPath> {
-    of_record(view, project, &view.project(project).unwrap_or_default())
+    of_record(view, project, &view.shared_project(project).unwrap_or_default())
 }
 
 fn of_record(view: &View, project: &str, record: &ProjectRecord) -> Vec<ProjectPath> {

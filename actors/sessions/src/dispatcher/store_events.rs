@@ -80,7 +80,7 @@ impl Dispatcher {
 
         // A deployment that keeps a task can record another link to its source.
         let projects = changes.resources.keys().filter_map(project_key);
-        for record in projects.filter_map(|project| view.project(project)) {
+        for record in projects.filter_map(|project| view.shared_project(project)) {
             let on_nodes = record.places.values().filter(|place| !place.node_id.is_empty());
             nodes.extend(on_nodes.map(|place| NodeId::from(place.node_id.as_str())));
         }

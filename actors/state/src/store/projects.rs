@@ -3,7 +3,7 @@
 //! Release 0.6 keeps it as two kinds of state, [`ProjectData`] and [`StackPlaces`]. This file calls them the *split form*.
 //! No other code sees that form (`docs/internals/design/project-facts.md`).
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use protocol::{
     id::ResourceId,
@@ -19,17 +19,25 @@ pub fn project_key(id: &ResourceId) -> Option<&str> {
 }
 
 impl View {
-    /// Returns the record of a project.
-    pub fn project(&self, name: &str) -> Option<ProjectRecord> {
-        match (self.state(name), self.split_project(name)) {
-            (Some(stored), Some(split)) => Some(merge(stored, split)),
-            (stored, split) => stored.or(split),
-        }
+    /// Returns the record of a project, which costs no copy unless it has the split form. Code that runs for each task or service uses this.
+    pub fn shared_project(&self, name: &str) -> Option<Arc<ProjectRecord>> {
+        let stored = self.moment.tables.project_records.get(name).cloned();
+        let Some(split) = self.split_project(name) else { return stored };
+
+        Some(Arc::new(match stored {
+            Some(stored) => merge(Arc::unwrap_or_clone(stored), split),
+            None => split,
+        }))
     }
 
-    /// Returns the uses and the protection of a project's data.
+    /// Returns a copy of the record of a project.
+    pub fn project(&self, name: &str) -> Option<ProjectRecord> {
+        self.shared_project(name).map(Arc::unwrap_or_clone)
+    }
+
+    /// Returns a copy of the uses and the protection of a project's data.
     pub fn project_data(&self, name: &str) -> Option<ProjectData> {
-        self.project(name)?.data
+        self.shared_project(name)?.data.clone()
     }
 
     /// Returns all records with the names of their projects, ordered by these.
@@ -192,6 +200,19 @@ mod tests {
         assert_eq!(tx.state::<ProjectData>("shop"), record().data);
         assert_eq!(tx.state::<StackPlaces>("shop").unwrap().former_nodes["shop_db"], "a");
         assert_eq!(Vec::from_iter(tx.projects()), [("shop".to_owned(), record())]);
+    }
+
+    #[test]
+    fn readers_share_one_record_until_it_is_written() {
+        let mut tx = store_with_manager("0.7.0");
+        tx.put_project("shop", &record()).unwrap();
+        let first = tx.shared_project("shop").unwrap();
+        assert!(Arc::ptr_eq(&first, &tx.shared_project("shop").unwrap()));
+
+        tx.put_project_data("shop", None).unwrap();
+
+        assert_eq!(tx.shared_project("shop").unwrap().data, None);
+        tx.verify_indices();
     }
 
     #[test]

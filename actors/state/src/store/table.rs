@@ -1,10 +1,12 @@
 //! The tables and indices of one view. Copies share structure, so a copy costs nothing.
 //!
-//! The indices are tasks by service and slot, tasks by node, and names. All other lookups filter objects.
+//! The indices are tasks by service and slot, tasks by node, names, and the decoded records of projects. All other lookups
+//! filter objects.
 
 use std::{ops::Bound, sync::Arc};
 
 use imbl::{OrdMap, OrdSet};
+use prost::Message;
 use protocol::{
     id::{
         ClusterId, ConfigId, ExtensionId, Id, NetworkId, NodeId, ResourceId, SecretId, ServiceId,
@@ -14,6 +16,8 @@ use protocol::{
         Cluster, Config, Extension, Kind, Network, Node, Object, Resource, Secret, Service, Task,
         Volume,
     },
+    state::State,
+    swarm::ProjectRecord,
 };
 
 use super::{Error, changes::Changes};
@@ -38,6 +42,8 @@ pub(super) struct Tables {
     /// Unique names in lower case, with the ID of the object. Snapshots and updates of resources
     /// are not checked, so two objects can share a name. A lookup then returns the lower ID.
     pub(super) names: OrdSet<(Kind, Arc<str>, Id)>,
+    /// The decoded records, by the names of their projects. A record grows with its project, and is read for each task.
+    pub(super) project_records: OrdMap<String, Arc<ProjectRecord>>,
 }
 
 macro_rules! tables {
@@ -278,6 +284,11 @@ impl Tables {
             self.slots.insert(slot_key(task));
             self.add_placement(task);
         }
+        if let Some((project, encoded)) = project_record(object)
+            && let Ok(record) = ProjectRecord::decode(encoded)
+        {
+            self.project_records.insert(project.to_owned(), Arc::new(record));
+        }
     }
 
     fn unindex(&mut self, object: &Object) {
@@ -288,7 +299,18 @@ impl Tables {
             self.slots.remove(&slot_key(task));
             self.remove_placement(task);
         }
+        if let Some((project, _)) = project_record(object) {
+            self.project_records.remove(project);
+        }
     }
+}
+
+/// Returns the name of a project and its encoded record, if an object is such a record.
+fn project_record(object: &Object) -> Option<(&str, &[u8])> {
+    let Object::Resource(resource) = object else { return None };
+    let project = resource.id.as_str().strip_prefix(ProjectRecord::KIND)?.strip_prefix('/')?;
+
+    Some((project, &resource.body.payload.as_ref()?.value))
 }
 
 fn slot_key(task: &Task) -> (ServiceId, u64, TaskId) {

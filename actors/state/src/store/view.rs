@@ -262,6 +262,7 @@ impl View {
         tables.slots == found.slots
             && tables.placements == found.placements
             && tables.names == found.names
+            && tables.project_records == found.project_records
     }
 
     /// Panics unless the indices match the objects.

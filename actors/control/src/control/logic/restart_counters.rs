@@ -1,6 +1,7 @@
 //! Records which values of a service's counter of forced updates come from `restart`, `start`, or a deployment
 //! that restarts the service. Unlike other forced updates, these keep the containers of a project.
 
+use actors_placement::kept_container::recorded_restarts;
 use actors_state::store::Transaction;
 use protocol::{objects::Service, swarm::RestartCounters};
 use rollout::NAMESPACE_LABEL;
@@ -27,21 +28,20 @@ pub fn record_all<'s>(
     project: &str,
     restarts: impl IntoIterator<Item = (&'s Service, u64)>,
 ) -> Result<(), Error> {
-    let Some(mut record) = tx.project_data(project) else { return Ok(()) };
-
-    let mut has_changed = false;
+    let mut changed = Vec::new();
     for (service, new_counter) in restarts {
-        let recorded = record.restarts.get(service.id.as_str()).copied();
+        let recorded = recorded_restarts(tx, project, service);
 
         if let Some(range) = range_with_restart(recorded, counter(service), new_counter) {
-            record.restarts.insert(service.id.to_string(), range);
-            has_changed = true;
+            changed.push((service.id.to_string(), range));
         }
     }
-    if !has_changed {
+    if changed.is_empty() {
         return Ok(());
     }
 
+    let Some(mut record) = tx.project_data(project) else { return Ok(()) };
+    record.restarts.extend(changed);
     record.restarts.retain(|id, _| tx.service(&id.as_str().into()).is_some());
     Ok(tx.put_project_data(project, Some(&record))?)
 }
@@ -72,15 +72,14 @@ pub(super) fn forget_if_reused(
     before: &Service,
     after: &Service,
 ) -> Result<(), Error> {
-    if counter(after) <= counter(before) {
+    let project = project_of(after);
+    let is_raised = counter(after) > counter(before);
+    let has_had_counter = |restarts: RestartCounters| counter(after) <= restarts.last;
+    if !is_raised || !recorded_restarts(tx, project, after).is_some_and(has_had_counter) {
         return Ok(());
     }
-    let Some(mut record) = tx.project_data(project_of(after)) else { return Ok(()) };
 
-    match record.restarts.remove(after.id.as_str()) {
-        Some(restarts) if counter(after) <= restarts.last => {
-            Ok(tx.put_project_data(project_of(after), Some(&record))?)
-        }
-        Some(_) | None => Ok(()),
-    }
+    let Some(mut record) = tx.project_data(project) else { return Ok(()) };
+    record.restarts.remove(after.id.as_str());
+    Ok(tx.put_project_data(project, Some(&record))?)
 }
