@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use actors_manager::{
-    control::Error, project_commands::logic::submit::find,
+    control::Error,
+    project_commands::logic::submit::{find, stored_version},
     stacks::logic::data_record::protecting_projects,
 };
 use actors_state::store::Store;
@@ -52,13 +53,20 @@ pub(super) fn unknown_command(project: &str) -> Error {
     ))
 }
 
-/// Waits until a command has ended, or is gone.
+/// Waits until a command has ended, or is gone. Each of its steps changes the store, but few write the command.
 async fn await_end(store: &Store, project: &str, id: &str) {
+    let mut running_version = None;
     loop {
         let view = store.view();
-        if find(&view, project, id).is_none_or(|command| command.state() != State::Running) {
+        let Some(version) = stored_version(&view, project, id) else { return };
+
+        let is_running = running_version == Some(version)
+            || find(&view, project, id).is_some_and(|command| command.state() == State::Running);
+        if !is_running {
             return;
         }
+
+        running_version = Some(version);
         store.watch_cache().changed(view.index()).await;
     }
 }

@@ -63,6 +63,11 @@ pub fn find(view: &View, project: &str, id: &str) -> Option<ProjectCommand> {
     view.state(&commands::key(project, id))
 }
 
+/// Returns the index of the log at which a command was last written, without decoding the command.
+pub fn stored_version(view: &View, project: &str, id: &str) -> Option<u64> {
+    view.state_version::<ProjectCommand>(&commands::key(project, id))
+}
+
 impl PlannedCommand {
     /// Turns a request such as `stop` or `down` into the steps of a command, without storing anything. `volumes` are the
     /// volumes that the nodes have listed, which only `down -v` needs.
