@@ -15,8 +15,8 @@ use std::{mem, rc::Rc, sync::Arc, time::Duration};
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, SpawnHandle, fut::wrap_future};
 use actors_runtime::{environment::Clock, supervised, supervision::Address};
 use actors_sessions::node_calls::NodeCalls;
-use actors_state::store::{Changes, Store, StoreEvent, state_key};
-use protocol::swarm::HostCertificate;
+use actors_state::store::{Changes, ObjectChange, Store, StoreEvent, state_key};
+use protocol::{objects::Service, swarm::HostCertificate};
 
 pub use self::logic::listening_nodes;
 use self::{
@@ -117,13 +117,19 @@ impl Handler<StoreEvent> for CertificateKeeper {
     }
 }
 
-/// Whether the changes touch the cluster's settings, a secret, a service with routes, or a certificate.
+/// Whether the changes touch the cluster's settings, a secret, the routes of a service, or a certificate.
 fn can_affect_plan(changes: &Changes) -> bool {
-    let mut services =
-        changes.services.values().flat_map(|change| change.before.iter().chain(&change.after));
-
     !changes.clusters.is_empty()
         || !changes.secrets.is_empty()
-        || services.any(|service| !service.spec.http.is_empty())
+        || changes.services.values().any(changes_routes)
         || changes.resources.keys().any(|id| state_key::<HostCertificate>(id).is_some())
+}
+
+fn changes_routes(change: &ObjectChange<Service>) -> bool {
+    let mut versions = change.before.iter().chain(&change.after);
+    let has_routes = versions.any(|service| !service.spec.http.is_empty());
+
+    has_routes
+        && (change.is_creation_or_removal()
+            || change.may_have_changed(|service| &service.spec.http))
 }

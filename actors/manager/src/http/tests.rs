@@ -1,6 +1,6 @@
 //! Single decisions about certificates. The scenario `certificates` runs the whole loop.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use actors_state::store::{Transaction, View};
 use protocol::{
@@ -10,6 +10,7 @@ use protocol::{
 };
 
 use super::{
+    can_affect_plan,
     logic::{
         DAY, HOUR, MINUTE,
         account::{CurrentAccount, account_key},
@@ -110,6 +111,25 @@ fn routed_host_gets_the_first_step_that_is_due() {
         let inputs = PlanInputs::new().with_route("a.test", stored);
         assert_eq!(inputs.started_steps(), expected.as_slice(), "{case}");
     }
+}
+
+#[test]
+fn update_of_a_service_needs_a_plan_only_if_it_changes_the_routes() {
+    let store = PlanInputs::new().with_route("shop.test", local()).store;
+    let view = store.seal(1, Default::default()).view;
+    let needs_plan = |route: &str| {
+        let mut service = Service::clone(view.service(&"shop.test".into()).unwrap());
+        let spec = Arc::make_mut(&mut service.spec);
+        spec.task.get_or_insert_default().force_update += 1;
+        spec.set_http(vec![route.parse().unwrap()]);
+
+        let mut tx = Transaction::begin(&view);
+        tx.update(service).unwrap();
+        can_affect_plan(&tx.seal(2, Default::default()).changes)
+    };
+
+    assert!(!needs_plan("shop.test"));
+    assert!(needs_plan("other.test"));
 }
 
 /// ACME cannot validate these names. Any other host with only a `local()` certificate would get the step `Order`.

@@ -29,11 +29,9 @@ impl ClusterTable {
     /// Marks the parts of the table that the changes concern, for the next refresh.
     pub(in crate::ingress) fn observe(&mut self, changes: &Changes) {
         for (id, change) in &changes.services {
-            // The routes of a service also decide which hosts need certificates, and the table has settings
-            // only while some service has routes.
+            // The table has settings only while some service has routes.
             if self.has_entry(id) || change.after.as_deref().is_some_and(has_routes) {
                 self.outdated_services.insert(id.clone());
-                self.are_hosts_outdated = true;
                 self.are_settings_outdated = true;
             }
         }
@@ -128,17 +126,21 @@ impl ClusterTable {
         (update != HttpUpdate::default()).then_some(update)
     }
 
-    /// Derives the entry of a service again, and adds the difference to `update`.
+    /// Derives the entry of a service again, and adds the difference to `update`. Changed routes outdate the hosts.
     fn refresh_service(&mut self, view: &View, id: &ServiceId, update: &mut HttpUpdate) {
         let Some(service) = view.service(id).filter(|service| has_routes(service)) else {
             if self.table.services.remove(id.as_str()).is_some() {
                 update.removed_services.push(id.to_string());
+                self.are_hosts_outdated = true;
             }
             return;
         };
 
         let entry = service_entry(view, service);
-        if self.table.services.get(id.as_str()) != Some(&entry) {
+        let old_entry = self.table.services.get(id.as_str());
+        self.are_hosts_outdated |= old_entry.is_none_or(|old| old.routes != entry.routes);
+
+        if old_entry != Some(&entry) {
             self.table.services.insert(id.to_string(), entry.clone());
             update.changed.get_or_insert_default().services.insert(id.to_string(), entry);
         }
