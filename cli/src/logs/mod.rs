@@ -293,16 +293,12 @@ async fn print(
             Some(held) => held.add(arrived),
             None => arrived,
         };
-        let mut outputs = Vec::new();
-        for line in lines.into_iter().filter(|line| flags.shows(line)) {
-            summary.add(&line);
-            let origin = match flags.raw {
-                true => String::new(),
-                false => names.origin(client, &line).await,
-            };
-            outputs.extend(printer.message(&line, &origin));
+        for line in lines.iter().filter(|line| flags.shows(line)) {
+            summary.add(line);
+            let origin = if flags.raw { "" } else { names.origin(client, line).await };
+            printer.add(line, origin);
         }
-        if !printer::write(outputs)? {
+        if !printer::write(printer.take())? {
             return Ok(LogSummary { has_gaps: true, ..summary });
         }
 

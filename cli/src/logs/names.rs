@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use protocol::wire::{GetTaskRequest, LogContext, LogMessage};
 use swarm_client::{Client, object::task::service_name, resolve::NodeNames};
 
+use crate::text::escaped;
+
 /// The maximum number of tasks whose names are remembered. Following a service may never end.
 const TASKS_MAX: usize = 10_000;
 
@@ -23,7 +25,7 @@ impl OriginNames {
     }
 
     /// Returns the text before a line: `web.2@node-1❯ `. Unknown names are replaced by IDs.
-    pub(super) async fn origin(&mut self, client: &mut Client, line: &LogMessage) -> String {
+    pub(super) async fn origin(&mut self, client: &mut Client, line: &LogMessage) -> &str {
         let absent = LogContext::default();
         let context = line.context.as_ref().unwrap_or(&absent);
         let id = &context.task_id;
@@ -45,22 +47,21 @@ impl OriginNames {
     }
 }
 
-/// Returns the text for a task, which is requested only once. That also holds for the many lines of
+/// Returns the escaped text for a task, which is requested only once. That also holds for the many lines of
 /// a task that the cluster has forgotten.
-async fn known_or(
-    tasks: &mut BTreeMap<String, String>,
+async fn known_or<'t>(
+    tasks: &'t mut BTreeMap<String, String>,
     id: &str,
     request: impl Future<Output = String>,
-) -> String {
-    if let Some(known) = tasks.get(id) {
-        return known.clone();
+) -> &'t str {
+    if !tasks.contains_key(id) {
+        let origin = escaped(&request.await).into_owned();
+        if tasks.len() == TASKS_MAX {
+            tasks.clear();
+        }
+        tasks.insert(id.to_owned(), origin);
     }
-    let origin = request.await;
-    if tasks.len() == TASKS_MAX {
-        tasks.clear();
-    }
-    tasks.insert(id.to_owned(), origin.clone());
-    origin
+    &tasks[id]
 }
 
 /// Returns the name of a task, such as `web.2`; none if it is unknown, or if IDs are shown.
@@ -82,8 +83,15 @@ mod tests {
     #[tokio::test]
     async fn text_of_a_task_is_requested_once() {
         let mut tasks = BTreeMap::new();
-        let first = known_or(&mut tasks, "t", ready("t@n".to_owned())).await;
-        let second = known_or(&mut tasks, "t", async { panic!("requested again") }).await;
-        assert_eq!([first, second], ["t@n", "t@n"]);
+
+        assert_eq!(known_or(&mut tasks, "t", ready("t@n".to_owned())).await, "t@n");
+        assert_eq!(known_or(&mut tasks, "t", async { panic!("requested again") }).await, "t@n");
+    }
+
+    #[tokio::test]
+    async fn name_of_a_node_cannot_begin_a_line() {
+        let origin = ready("web.1@n\n1❯ ".to_owned());
+
+        assert_eq!(known_or(&mut BTreeMap::new(), "t", origin).await, "web.1@n\\n1❯ ");
     }
 }

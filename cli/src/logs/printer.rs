@@ -1,10 +1,12 @@
 //! Prints the messages of several tasks so that no line contains the output of two.
 
+use std::mem;
+
 use prost_types::Timestamp;
 use protocol::wire::{LogMessage, LogStream};
 use swarm_client::Error;
 
-use crate::text::{escaped, human, raw};
+use crate::text::{human, raw};
 
 /// The length of every part of a line but the last is a multiple of this. Docker engines and the shims of earlier
 /// releases send parts of this size, and `swarmd` divides lines of more than 1 MiB.
@@ -20,41 +22,63 @@ pub(super) struct LinePrinter {
     has_times: bool,
     /// The task and the stream of the last output, if that has no line end.
     open: Option<(String, LogStream)>,
+    /// The output that was not taken yet. Neighbours of the same stream are joined, because each write is a system call.
+    outputs: Vec<LogOutput>,
 }
 
 impl LinePrinter {
     pub(super) fn new(is_raw: bool, has_times: bool) -> Self {
-        Self { is_raw, has_times, open: None }
+        Self { is_raw, has_times, open: None, outputs: Vec::new() }
     }
 
-    /// Returns the output for a message: its data as written, behind its time and `origin` unless it
-    /// continues the last line.
-    pub(super) fn message(&mut self, message: &LogMessage, origin: &str) -> Vec<LogOutput> {
+    /// Adds the output for a message: its data as written, behind its time and `origin` unless it continues the last line.
+    pub(super) fn add(&mut self, message: &LogMessage, origin: &str) {
         let task = message.context.as_ref().map_or("", |context| &context.task_id);
         let stream = message.stream();
-        let open = self.open.take();
-        let continues = open.as_ref().is_some_and(|open| open.0 == task && open.1 == stream);
-        let mut bytes = Vec::new();
+
+        let continues = self.open.take_if(|open| open.0 == task && open.1 == stream).is_some();
         if !continues {
-            let time = message.timestamp.filter(|_| self.has_times);
-            bytes.extend(time.map(sortable).unwrap_or_default().bytes());
-            bytes.extend(escaped(origin).bytes());
+            self.end_open_line();
+            if let Some(time) = message.timestamp.filter(|_| self.has_times) {
+                self.append(stream, sortable(time).as_bytes());
+            }
+            self.append(stream, origin.as_bytes());
         }
-        bytes.extend_from_slice(&message.data);
+        self.append(stream, &message.data);
+
         if !message.data.ends_with(b"\n") {
             if self.is_raw || message.data.len().is_multiple_of(PART_BYTES) {
                 self.open = Some((task.to_owned(), stream));
             } else {
-                bytes.push(b'\n');
+                self.append(stream, b"\n");
             }
         }
-        let line_end = open.filter(|_| !continues).map(|(_, stream)| (stream, b"\n".to_vec()));
-        line_end.into_iter().chain([(stream, bytes)]).collect()
     }
 
-    /// Returns the output after the last message.
-    pub(super) fn finish(self) -> Option<LogOutput> {
-        self.open.filter(|_| !self.is_raw).map(|(_, stream)| (stream, b"\n".to_vec()))
+    /// Returns the output since the last call.
+    pub(super) fn take(&mut self) -> Vec<LogOutput> {
+        mem::take(&mut self.outputs)
+    }
+
+    /// Returns the rest of the output after the last message.
+    pub(super) fn finish(mut self) -> Vec<LogOutput> {
+        if !self.is_raw {
+            self.end_open_line();
+        }
+        self.outputs
+    }
+
+    fn end_open_line(&mut self) {
+        if let Some((_, stream)) = self.open.take() {
+            self.append(stream, b"\n");
+        }
+    }
+
+    fn append(&mut self, stream: LogStream, bytes: &[u8]) {
+        match self.outputs.last_mut() {
+            Some((last, earlier)) if *last == stream => earlier.extend_from_slice(bytes),
+            Some(_) | None => self.outputs.push((stream, bytes.to_vec())),
+        }
     }
 }
 
@@ -64,21 +88,9 @@ fn sortable(time: Timestamp) -> String {
     format!("{}.{:09}Z ", second.trim_end_matches('Z'), time.nanos)
 }
 
-/// Joins neighbours of the same stream, because each write is a system call.
-fn join_neighbours(outputs: impl IntoIterator<Item = LogOutput>) -> Vec<LogOutput> {
-    let mut joined = Vec::<LogOutput>::new();
-    for (stream, bytes) in outputs {
-        match joined.last_mut() {
-            Some((last, earlier)) if *last == stream => earlier.extend(bytes),
-            Some(_) | None => joined.push((stream, bytes)),
-        }
-    }
-    joined
-}
-
 /// Writes output. Returns false if the reader has closed the pipe.
-pub(super) fn write(outputs: impl IntoIterator<Item = LogOutput>) -> Result<bool, Error> {
-    for (stream, bytes) in join_neighbours(outputs) {
+pub(super) fn write(outputs: Vec<LogOutput>) -> Result<bool, Error> {
+    for (stream, bytes) in outputs {
         let has_reader = match stream {
             LogStream::Stderr => raw::to_stderr(&bytes)?,
             LogStream::Stdout | LogStream::Unknown => raw::to_stdout(&bytes)?,
@@ -99,8 +111,12 @@ mod tests {
         let out = |text: &str| (LogStream::Stdout, text.as_bytes().to_vec());
         let err = |text: &str| (LogStream::Stderr, text.as_bytes().to_vec());
 
-        let joined = join_neighbours([out("a"), out("b"), err("c"), out("d")]);
+        let mut printer = LinePrinter::new(true, false);
 
-        assert_eq!(joined, [out("ab"), err("c"), out("d")]);
+        for (stream, bytes) in [out("a"), out("b"), err("c"), out("d")] {
+            printer.append(stream, &bytes);
+        }
+
+        assert_eq!(printer.take(), [out("ab"), err("c"), out("d")]);
     }
 }

@@ -19,7 +19,8 @@ impl LogSummary {
         self.bytes = self.bytes.saturating_add(line.data.len());
 
         // Engines store the replacement character for bytes that are no text.
-        let is_text = |text: &str| !text.contains(['\0', char::REPLACEMENT_CHARACTER]);
+        let is_text =
+            |text: &str| !text.contains('\0') && !text.contains(char::REPLACEMENT_CHARACTER);
         if line.stream() != LogStream::Stderr && !str::from_utf8(&line.data).is_ok_and(is_text) {
             self.is_binary = true;
         }

@@ -46,12 +46,12 @@ fn lines_are_shown_as_they_were_written() {
         ..LogMessage::default()
     };
     let check = |origin, has_time, expected: &str| {
-        let shown = LinePrinter::new(false, has_time).message(&line, origin);
-        assert_eq!(shown, [(LogStream::Unknown, expected.as_bytes().to_vec())]);
+        let mut printer = LinePrinter::new(false, has_time);
+        printer.add(&line, origin);
+        assert_eq!(printer.take(), [(LogStream::Unknown, expected.as_bytes().to_vec())]);
     };
     check("web.1@n1❯ ", false, "web.1@n1❯ \u{fffd}\r\n");
     check("web.1@n1❯ ", true, "1970-01-01T00:00:00.050000000Z web.1@n1❯ \u{fffd}\r\n");
-    check("web.1@n\n1❯ ", false, "web.1@n\\n1❯ \u{fffd}\r\n");
     check("", true, "1970-01-01T00:00:00.050000000Z \u{fffd}\r\n");
 }
 
@@ -60,15 +60,13 @@ fn no_line_contains_the_output_of_two_tasks() {
     let part = "x".repeat(16 << 10);
     let shown = |is_raw, messages: &[(&str, &str)]| {
         let mut printer = LinePrinter::new(is_raw, false);
-        let mut outputs = Vec::new();
         for (task, data) in messages {
             let context = LogContext { task_id: (*task).to_owned(), ..LogContext::default() };
             let data = data.replace("PART", &part).into();
             let message = LogMessage { context: Some(context), data, ..LogMessage::default() };
-            outputs.extend(printer.message(&message, if is_raw { "" } else { task }));
+            printer.add(&message, if is_raw { "" } else { task });
         }
-        outputs.extend(printer.finish());
-        let bytes = outputs.into_iter().flat_map(|(_, bytes)| bytes).collect();
+        let bytes = printer.finish().into_iter().flat_map(|(_, bytes)| bytes).collect();
         String::from_utf8(bytes).unwrap().replace(&part, "PART")
     };
     let unfinished = [("a:", "1"), ("b:", "2")];

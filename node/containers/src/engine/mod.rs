@@ -6,6 +6,7 @@ pub(crate) mod event_history;
 pub(crate) mod events;
 pub(crate) mod folders;
 pub(crate) mod probe;
+pub(crate) mod read_ahead;
 pub(crate) mod settings;
 pub(crate) mod unfinished_request;
 

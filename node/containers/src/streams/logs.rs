@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use crate::{
     NodeEngine,
     cleanup::containers_of_task,
-    engine::{EngineError, answers},
+    engine::{EngineError, answers, read_ahead::read_ahead},
     observed_container::{ContainerPhase, ObservedContainer},
     takeovers::Ownership,
 };
@@ -173,7 +173,7 @@ async fn request_parts(
 ) -> Result<LogLines, EngineError> {
     // bollard's own function for logs may inspect the container, and fails for an answer that its types do not expect.
     let target = format!("/containers/{container}/logs?{}", query(&options));
-    let received = answers::parts(node.engine.client().await?, &target);
+    let received = read_ahead(answers::parts(node.engine.client().await?, &target));
     let mut decoder = LogDecoder::default();
     // At the end, the last line is complete.
     let received = received.map(Some).chain(stream::iter([None]));

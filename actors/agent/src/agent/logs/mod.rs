@@ -28,7 +28,7 @@ use task_log::SentLogs;
 const SUBSCRIPTIONS_MAX: usize = 256;
 
 /// The highest rate of all subscriptions together. SwarmKit's managers keep in memory what a client
-/// has not read yet.
+/// has not read yet. As for Docker's agents, only the text of the lines counts.
 const BYTES_PER_SECOND: u32 = 10 << 20;
 
 /// How far the subscriptions may be ahead of that rate. Even the shortest sleep lasts until the next tick of the timer.
@@ -203,9 +203,8 @@ async fn send_logs(
             room.send(message(PublishLogsMessage::default(), true));
             return;
         };
-        let next = message(lines, false);
-        let bytes = prost::Message::encoded_len(&next) as u64;
-        room.send(next);
+        let bytes = lines.messages.iter().map(|line| line.data.len() as u64).sum();
+        room.send(message(lines, false));
         rate.spend(bytes).await;
     }
 }

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::ready,
+    pin::pin,
     rc::Rc,
     time::Duration,
 };
@@ -16,10 +17,7 @@ use protocol::{
     id::TaskId,
     wire::{LogSelector, LogSubscriptionOptions, PublishLogsMessage},
 };
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep, timeout_at},
-};
+use tokio::{sync::watch, time::sleep};
 
 use super::{
     controllers::TaskControllers,
@@ -148,7 +146,7 @@ impl SelectedLogs {
 
     /// Returns a line or a warning together with those that follow within a moment.
     async fn complete_batch(&mut self, first: LogItem) -> PublishLogsMessage {
-        let deadline = Instant::now() + BATCH_TIME;
+        let mut deadline = pin!(sleep(BATCH_TIME));
         let mut batch = PublishLogsMessage::default();
         let mut bytes = 0;
 
@@ -163,7 +161,11 @@ impl SelectedLogs {
             if bytes >= BATCH_BYTES {
                 break;
             }
-            next = timeout_at(deadline, self.next_of_batch()).await.ok().flatten();
+            next = tokio::select! {
+                biased;
+                item = self.next_of_batch() => item,
+                () = &mut deadline => None,
+            };
         }
 
         self.returned = positions(&self.sent);

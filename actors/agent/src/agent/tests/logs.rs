@@ -198,6 +198,26 @@ fn all_subscriptions_share_one_rate() {
 }
 
 #[test]
+fn ids_beside_short_lines_do_not_count_for_the_rate() {
+    const LINES: usize = 20_000;
+
+    simulate(async || {
+        let node = Node::default();
+        assign(&node, &["a"]);
+        let _tree = node.boot();
+        until_running(&node, 2).await;
+        for _ in 0..LINES {
+            print(&node, "a", "x");
+        }
+
+        node.manager.subscribe(subscription("1", LogSubscriptionOptions::default()));
+        sleep(Duration::from_millis(5)).await;
+
+        assert_eq!(node.machine.lines_read(), LINES);
+    });
+}
+
+#[test]
 fn manager_knows_the_subscription_before_there_are_lines() {
     simulate(async || {
         let (node, _tree) = follow_one_task().await;
