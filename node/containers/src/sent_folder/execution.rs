@@ -71,9 +71,6 @@ impl FolderChange<'_> {
         match wanted.kind() {
             Kind::File => {
                 let staged = self.staging.file(path).ok_or(io::ErrorKind::NotFound)?;
-                if !step.saves_old {
-                    self.staging.hold_outdated(path, self.files);
-                }
                 self.files.move_in(&staged, path, access)
             }
             Kind::Folder => self.files.create_folder(path, access),

@@ -92,7 +92,12 @@ impl Layer {
             });
             Ok(())
         })?;
-        Ok(FolderListing::new(entries))
+
+        let listing = FolderListing::new(entries);
+        if listing.entries.array_windows().any(|[one, next]| one.path == next.path) {
+            return Err(io::Error::other("it has two entries with the same path"));
+        }
+        Ok(listing)
     }
 
     /// Calls `visit` for each entry below the top folder, with its path relative to that folder.

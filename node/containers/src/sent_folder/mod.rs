@@ -23,6 +23,7 @@ mod volume_files;
 use std::{
     io,
     path::PathBuf,
+    thread,
     time::{Duration, SystemTime},
 };
 
@@ -61,6 +62,10 @@ const CANDIDATES_MAX: usize = 4;
 
 /// How long an announcement waits for the staging of its files. The leader gives up on the call after five minutes.
 const PREPARATION_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How long the replaced files stay, so that their deletion does not slow down the start of the container. A
+/// daemon that stops waits for it.
+const DELETION_DELAY: Duration = Duration::from_secs(1);
 
 /// What the engine has under the name of a volume.
 enum FoundVolume {
@@ -135,10 +140,14 @@ async fn download(node: &NodeEngine, folder: &VolumeFolder, image: &str) -> io::
     Layer::download(&node.config.images, image, folder.beside(), u64::MAX).await
 }
 
-/// Frees the space of the files that a change has replaced. No task waits for that.
-fn delete_used_in_background(folder: &VolumeFolder) {
+/// Frees the space of the files that a change has replaced, after a delay. No task waits for that.
+fn delete_used_in_background(folder: &VolumeFolder, delay: Duration) {
     let beside = folder.beside().to_owned();
-    drop(spawn_blocking(move || Staging::delete_used(&beside)));
+
+    drop(spawn_blocking(move || {
+        thread::sleep(delay);
+        Staging::delete_used(&beside)
+    }));
 }
 
 /// Returns some of the paths that count as data in a listed volume.
@@ -170,7 +179,7 @@ pub(crate) async fn update(
     if logic::need(&record, &wish, unix_seconds()) == Need::Nothing {
         // Only a later rollback needs the wish, so a full disk does not hold up the task.
         blocking(&folder, move |folder| folder.note_wish(&wish)).await.ok();
-        delete_used_in_background(&folder);
+        delete_used_in_background(&folder, Duration::ZERO);
         return Ok(None);
     }
 
@@ -181,7 +190,7 @@ pub(crate) async fn update(
     let is_run = wish.service.is_none();
     let change = move |folder: &VolumeFolder| {
         let changed = folder.change(&wish, &layer, &confinement, unix_seconds());
-        delete_used_in_background(folder);
+        delete_used_in_background(folder, DELETION_DELAY);
         changed
     };
     match blocking(&folder, change).await {

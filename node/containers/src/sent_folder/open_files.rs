@@ -32,6 +32,11 @@ impl OpenFiles {
         Self(by_name)
     }
 
+    /// Whether any file with this name is open, wherever it is.
+    pub(super) fn has_name(&self, name: &OsStr) -> bool {
+        self.0.contains_key(name)
+    }
+
     pub(super) fn contains(&self, name: &OsStr, file: &Metadata) -> bool {
         let mut namesakes = self.0.get(name).into_iter().flatten().flat_map(fs::metadata);
         namesakes.any(|open| open.dev() == file.dev() && open.ino() == file.ino())

@@ -9,6 +9,7 @@ use std::{
     path::Path,
 };
 
+use bytes::Bytes;
 use node_os::atomic_file::{MODE_PRIVATE, write_durable};
 use prost::Message;
 use protocol::swarm::SentFolderRecord;
@@ -44,7 +45,7 @@ impl<'f> LockedRecord<'f> {
             bytes => bytes?,
         };
         let data_inode = data.metadata()?.ino();
-        let decoded = SentFolderRecord::decode(&*bytes).ok();
+        let decoded = SentFolderRecord::decode(Bytes::from(bytes)).ok();
         let valid = decoded.filter(|record| record.data_inode == data_inode);
 
         let mut record = valid.unwrap_or(SentFolderRecord { data_inode, ..Default::default() });

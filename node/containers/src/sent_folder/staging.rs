@@ -3,14 +3,14 @@
 //! The change itself then only renames them. All of them reach the disk in one flush before that: after a power loss, an
 //! incomplete file in the volume would look like one that a task has written.
 //!
-//! The old files get a second name here, and are deleted after the change. Freeing their space takes longer than all renames.
+//! The old files end up here, and are deleted after the change. Freeing their space takes longer than all renames.
 
 use std::{
     cell::Cell,
     collections::BTreeMap,
-    fs::{self, DirBuilder, File},
+    fs::{self, DirBuilder, File, Permissions},
     io::{self, ErrorKind},
-    os::unix::fs::DirBuilderExt,
+    os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
@@ -20,7 +20,10 @@ use prost::Message;
 use protocol::swarm::{FolderListing, listed_entry::Kind};
 use rustix::fs::{statvfs, syncfs};
 
-use super::{layer::Layer, volume_files::VolumeFiles};
+use super::{
+    layer::{Layer, LayerEntry},
+    volume_files::{PERMISSIONS, VolumeFiles},
+};
 
 const FOLDER: &str = "swarm-staged";
 /// The name of the folder after the change, until it is deleted.
@@ -93,7 +96,7 @@ impl Staging {
         ignore_absence(fs::remove_dir_all(beside.join(USED_FOLDER)))
     }
 
-    /// Gives a second name to a file of the volume that is about to be replaced or removed. It must not be called earlier:
+    /// Gives a second name to a file of the volume that is about to be removed. It must not be called earlier:
     /// a new name counts as a change of a database, whose saved journals would then be discarded.
     pub(super) fn hold_outdated(&self, path: &[u8], files: &VolumeFiles) {
         let number = self.held_count.replace(self.held_count.get() + 1);
@@ -123,7 +126,7 @@ impl Staging {
         check_room(layer, |path| missing.contains_key(path), disk.f_bavail * disk.f_frsize)?;
 
         layer.for_each(|path, entry| match missing.get(path) {
-            Some(file) => io::copy(entry, &mut File::create(file)?).map(drop),
+            Some(file) => stage(entry, file),
             None => Ok(()),
         })?;
         Ok(syncfs(File::open(&self.folder)?)?)
@@ -136,6 +139,17 @@ impl Staging {
 
         write_durable(&self.folder, IMAGE_FILE, image.as_bytes(), MODE_PRIVATE)
     }
+}
+
+/// Writes a file with its permissions, so that the change seldom has to set them. The daemon must be able to open it again.
+fn stage(entry: &mut LayerEntry<'_, '_>, path: &Path) -> io::Result<()> {
+    const READ_BY_OWNER: u32 = 0o400;
+
+    let mut file = File::create(path)?;
+    io::copy(entry, &mut file)?;
+
+    let mode = entry.header().mode()? & PERMISSIONS;
+    file.set_permissions(Permissions::from_mode(mode | READ_BY_OWNER))
 }
 
 fn read_listing(folder: &Path) -> io::Result<FolderListing> {

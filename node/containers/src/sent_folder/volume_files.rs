@@ -3,10 +3,10 @@
 use std::{
     cell::{OnceCell, RefCell},
     ffi::OsStr,
-    fs::{self, File, Permissions},
+    fs::{self, DirEntry, File, Metadata, Permissions},
     io,
     os::{
-        fd::{AsRawFd, OwnedFd},
+        fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
         unix::{
             ffi::OsStrExt,
             fs::{MetadataExt, PermissionsExt, fchown},
@@ -20,8 +20,9 @@ use bytes::Bytes;
 use protocol::swarm::ListedEntry;
 use rustix::{
     fs::{
-        AtFlags, CWD, Gid, Mode, OFlags, Uid, XattrFlags, chownat, fgetxattr, fsetxattr, linkat,
-        mkdirat, openat, readlinkat, renameat, statat, symlinkat, syncfs, unlinkat,
+        AtFlags, CWD, FileType, Gid, Mode, OFlags, RenameFlags, Uid, XattrFlags, chownat,
+        fgetxattr, fsetxattr, linkat, mkdirat, openat, readlinkat, renameat, renameat_with, statat,
+        symlinkat, syncfs, unlinkat,
     },
     io::Errno,
 };
@@ -29,7 +30,7 @@ use walkdir::WalkDir;
 
 use super::{
     layer::hash_of,
-    merge::{FoundEntry, NodeFiles, as_path, to_bytes},
+    merge::{FoundEntry, NodeFiles, as_path, has_journal_ending, to_bytes},
     open_files::OpenFiles,
 };
 use crate::{OPEN_FOLDERS_MAX, engine::confinement::HostOwner};
@@ -40,7 +41,7 @@ const UNFINISHED_NAME: &str = ".swarm-unfinished";
 const FOLDER_FLAGS: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// The permissions that sent files can have. The set-ID bits are not among them.
-const PERMISSIONS: u32 = 0o1777;
+pub(super) const PERMISSIONS: u32 = 0o1777;
 
 /// The extended attributes of a folder that its new files get, each with the name that it has there.
 const INHERITED_ATTRIBUTES: [(&str, &str); 2] = [
@@ -49,17 +50,27 @@ const INHERITED_ATTRIBUTES: [(&str, &str); 2] = [
 ];
 const ATTRIBUTE_BYTES_MAX: usize = 4096;
 
+/// How many names of a folder are searched for journals. In a larger folder, looking for those of single files is quicker.
+const SEARCHED_NAMES_MAX: usize = 20_000;
+
 /// The directory of a volume.
 pub(super) struct VolumeFiles {
     directory: OwnedFd,
     open_files: OnceCell<OpenFiles>,
     /// The folder of the last entry, with its path. Most entries follow one of the same folder.
-    last_folder: RefCell<Option<(PathBuf, Rc<OwnedFd>)>>,
+    last_folder: RefCell<Option<(PathBuf, Rc<OpenFolder>)>>,
+}
+
+/// A folder of a volume.
+struct OpenFolder {
+    handle: OwnedFd,
+    /// The extended attributes that its new files get, with their values. Most folders have none.
+    inherited: OnceCell<Vec<(&'static str, Vec<u8>)>>,
 }
 
 /// A name in an open folder of a volume.
 struct NamedEntry<'p> {
-    folder: Rc<OwnedFd>,
+    folder: Rc<OpenFolder>,
     name: &'p OsStr,
 }
 
@@ -77,20 +88,32 @@ impl VolumeFiles {
     }
 
     /// Replaces or creates a file in one step, with a `staged` one that is complete on the disk. It keeps the owner of the
-    /// file that it replaces, which the entry point of an image may have chosen.
+    /// file that it replaces, which the entry point of an image may have chosen. That file may be at `staged` afterwards.
     pub(super) fn move_in(&self, staged: &Path, path: &[u8], access: NewAccess) -> io::Result<()> {
         let entry = self.entry(path)?;
-        let replaced = statat(&entry.folder, entry.name, AtFlags::SYMLINK_NOFOLLOW);
+        let replaced = statat(&entry.folder, entry.name, AtFlags::SYMLINK_NOFOLLOW).ok();
         let owner =
             replaced.map_or(access.owner, |old| HostOwner { uid: old.st_uid, gid: old.st_gid });
         let access = NewAccess { owner, ..access };
 
-        let mut file = File::open(staged)?;
-        inherit_attributes(&entry.folder, &file);
-        access.give_to(&file)?;
+        let inherited = entry.folder.inherited_attributes();
+        if !inherited.is_empty() || !access.is_that_of(&staged.metadata()?) {
+            let file = File::open(staged)?;
+            for (name, value) in inherited {
+                fsetxattr(&file, *name, value, XattrFlags::empty()).ok();
+            }
+            access.give_to(&file)?;
+        }
+
+        let replaces_file =
+            replaced.is_some_and(|old| FileType::from_raw_mode(old.st_mode).is_file());
+        if replaces_file && entry.exchange_with(staged).is_ok() {
+            return entry.undo_exchange_of_folder(staged);
+        }
+
         match renameat(CWD, staged, &entry.folder, entry.name) {
             // The volume is a disk of its own.
-            Err(Errno::XDEV) => entry.replace_by_copy(&mut file, access),
+            Err(Errno::XDEV) => entry.replace_by_copy(&mut File::open(staged)?, access),
             moved => Ok(moved?),
         }
     }
@@ -203,7 +226,7 @@ impl VolumeFiles {
         for inner in parent {
             folder = openat(&folder, inner, FOLDER_FLAGS, Mode::empty())?;
         }
-        let folder = Rc::new(folder);
+        let folder = Rc::new(OpenFolder { handle: folder, inherited: OnceCell::new() });
         self.last_folder.replace(Some((parent.to_owned(), folder.clone())));
         Ok(NamedEntry { folder, name })
     }
@@ -244,9 +267,24 @@ impl NodeFiles for VolumeFiles {
 
     fn is_open_for_writing(&self, path: &[u8]) -> bool {
         let Ok(entry) = self.entry(path) else { return false };
-        let Ok(Ok(file)) = entry.handle().map(|handle| handle.metadata()) else { return false };
+        let open_files = self.open_files.get_or_init(OpenFiles::list);
+        if !open_files.has_name(entry.name) {
+            return false;
+        }
 
-        self.open_files.get_or_init(OpenFiles::list).contains(entry.name, &file)
+        let Ok(Ok(file)) = entry.handle().map(|handle| handle.metadata()) else { return false };
+        open_files.contains(entry.name, &file)
+    }
+
+    fn may_have_journal_in(&self, folder: &[u8]) -> bool {
+        let Ok(handle) = self.open_folder(folder) else { return true };
+        let Ok(mut entries) = fs::read_dir(path_of(&handle)) else { return true };
+
+        let may_be_journal = |entry: io::Result<DirEntry>| {
+            entry.map_or(true, |entry| has_journal_ending(entry.file_name().as_bytes()))
+        };
+        let has_found_one = entries.by_ref().take(SEARCHED_NAMES_MAX).any(may_be_journal);
+        has_found_one || entries.next().is_some()
     }
 
     fn has_file_directly_in(
@@ -300,6 +338,21 @@ impl NamedEntry<'_> {
         Ok(NamedEntry { folder: self.folder.clone(), name: UNFINISHED_NAME.as_ref() })
     }
 
+    /// Unlike a rename, this does not free the space of the old file, which takes longest. Some file systems refuse it.
+    fn exchange_with(&self, other: &Path) -> io::Result<()> {
+        Ok(renameat_with(CWD, other, &self.folder, self.name, RenameFlags::EXCHANGE)?)
+    }
+
+    /// Fails, as a rename would have, if a running task has turned the file into a folder just before the exchange.
+    fn undo_exchange_of_folder(&self, other: &Path) -> io::Result<()> {
+        if !other.symlink_metadata()?.is_dir() {
+            return Ok(());
+        }
+
+        self.exchange_with(other)?;
+        Err(io::ErrorKind::IsADirectory.into())
+    }
+
     fn replace_by_copy(&self, source: &mut File, access: NewAccess) -> io::Result<()> {
         let unfinished = self.unfinished()?;
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
@@ -324,6 +377,11 @@ impl NamedEntry<'_> {
 }
 
 impl NewAccess {
+    fn is_that_of(self, file: &Metadata) -> bool {
+        let has_owner = file.uid() == self.owner.uid && file.gid() == self.owner.gid;
+        has_owner && file.mode() & PERMISSIONS == self.mode & PERMISSIONS
+    }
+
     /// As in [`NamedEntry::set_owner`], a change of the owner may fail.
     fn give_to(self, file: &File) -> io::Result<()> {
         fchown(file, Some(self.owner.uid), Some(self.owner.gid)).ok();
@@ -331,15 +389,22 @@ impl NewAccess {
     }
 }
 
-/// Gives a file the SELinux label and the access list that it would have if it had been created in a folder.
-fn inherit_attributes(folder: &OwnedFd, file: &File) {
-    let mut value = [0; ATTRIBUTE_BYTES_MAX];
+impl OpenFolder {
+    /// Returns the SELinux label and the access list that a file would have if it had been created here.
+    fn inherited_attributes(&self) -> &[(&'static str, Vec<u8>)] {
+        let read = |(of_folder, of_file): (&str, &'static str)| {
+            let mut value = [0; ATTRIBUTE_BYTES_MAX];
+            let length = fgetxattr(&self.handle, of_folder, &mut value[..]).ok()?;
+            Some((of_file, value[..length].to_vec()))
+        };
 
-    for (of_folder, of_file) in INHERITED_ATTRIBUTES {
-        // Most folders have neither.
-        if let Ok(length) = fgetxattr(folder, of_folder, &mut value[..]) {
-            fsetxattr(file, of_file, &value[..length], XattrFlags::empty()).ok();
-        }
+        self.inherited.get_or_init(|| INHERITED_ATTRIBUTES.into_iter().filter_map(read).collect())
+    }
+}
+
+impl AsFd for OpenFolder {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.handle.as_fd()
     }
 }
 

@@ -22,7 +22,7 @@ use protocol::swarm::{FolderListing, ListedEntry, SentFolderRecord};
 pub(super) use self::{
     data_paths::data_paths,
     hints::{as_path, to_bytes},
-    survey::{FoundEntry, NodeFiles},
+    survey::{FoundEntry, NodeFiles, has_journal_ending},
 };
 use self::{
     filled_folders::{FilledFolders, folders_with_files},

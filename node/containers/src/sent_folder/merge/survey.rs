@@ -1,7 +1,7 @@
 //! What a volume has at the paths that a merge concerns, and which of them tasks have written.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, btree_map::Entry},
     io,
     path::Path,
 };
@@ -25,6 +25,9 @@ pub(crate) trait NodeFiles {
         folder: &[u8],
         counts: &dyn Fn(&Path) -> bool,
     ) -> io::Result<bool>;
+
+    /// Returns false only if a folder itself has no entry whose name [is that of a journal](has_journal_ending).
+    fn may_have_journal_in(&self, folder: &[u8]) -> bool;
 
     /// Returns the paths of all that a folder contains.
     fn paths_below(&self, folder: &[u8]) -> io::Result<Vec<Bytes>>;
@@ -62,12 +65,18 @@ impl FoundEntry {
         versions: impl IntoIterator<Item = &'v FolderListing>,
         path: &[u8],
     ) -> bool {
-        let listed = Vec::from_iter(versions.into_iter().map(|version| version.get(path)));
+        let mut kind_before = None;
+        for listed in versions.into_iter().map(|version| version.get(path)) {
+            let kind = listed.map(|entry| entry.kind);
 
-        // While a file becomes a link, for example, nothing is at its path.
-        let kinds = BTreeSet::from_iter(listed.iter().flatten().map(|entry| entry.kind));
-        let is_between_kinds = *self == Self::Absent && kinds.len() > 1;
-        is_between_kinds || listed.into_iter().any(|entry| self.matches(entry))
+            // While a file becomes a link, for example, nothing is at its path.
+            let changes_kind = kind.is_some() && kind_before.is_some() && kind != kind_before;
+            if self.matches(listed) || (changes_kind && *self == Self::Absent) {
+                return true;
+            }
+            kind_before = kind.or(kind_before);
+        }
+        false
     }
 
     pub(crate) fn is_folder(&self) -> bool {
@@ -81,6 +90,8 @@ pub(super) struct Survey<'s> {
     pub(super) sent: &'s [FolderListing],
     pub(super) wanted: &'s FolderListing,
     found: BTreeMap<Bytes, FoundEntry>,
+    /// Whether a version or the volume may have a journal in a folder. Elsewhere, no file needs the search for its journals.
+    journal_folders: BTreeMap<Bytes, bool>,
 }
 
 impl<'s> Survey<'s> {
@@ -89,14 +100,18 @@ impl<'s> Survey<'s> {
         sent: &'s [FolderListing],
         wanted: &'s FolderListing,
     ) -> Self {
-        Self { files, sent, wanted, found: BTreeMap::new() }
+        let entries = sent.iter().chain([wanted]).flat_map(|version| &version.entries);
+        let journals = entries.filter(|entry| has_journal_ending(&entry.path));
+        let journal_folders = journals.map(|entry| (folder_of(&entry.path), true)).collect();
+
+        Self { files, sent, wanted, found: BTreeMap::new(), journal_folders }
     }
 
     pub(super) fn find(&mut self, path: &Bytes) -> io::Result<&FoundEntry> {
-        if !self.found.contains_key(path) {
-            self.found.insert(path.clone(), self.files.find(path)?);
-        }
-        Ok(&self.found[path])
+        Ok(match self.found.entry(path.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(self.files.find(path)?),
+        })
     }
 
     /// Returns the entries that any version has at a path.
@@ -136,7 +151,7 @@ impl<'s> Survey<'s> {
 
     /// Whether tasks have changed, deleted or opened a file or one of its journals.
     pub(super) fn is_written(&mut self, main: &Bytes) -> io::Result<bool> {
-        for path in with_journals(main) {
+        for path in self.with_possible_journals(main) {
             if !self.is_as_sent(&path)? || self.is_open(&path)? {
                 return Ok(true);
             }
@@ -146,7 +161,7 @@ impl<'s> Survey<'s> {
 
     /// Whether a file is open for writing, or has a journal on either side.
     pub(super) fn looks_like_database(&mut self, main: &Bytes) -> io::Result<bool> {
-        for journal in with_journals(main).skip(1) {
+        for journal in self.with_possible_journals(main).skip(1) {
             if self.wanted.get(&journal).is_some() || *self.find(&journal)? != FoundEntry::Absent {
                 return Ok(true);
             }
@@ -154,9 +169,33 @@ impl<'s> Survey<'s> {
         self.is_open(main)
     }
 
+    /// Like [`with_journals`], but only the path itself if its folder has no journal.
+    fn with_possible_journals<'m>(
+        &mut self,
+        main: &'m Bytes,
+    ) -> impl Iterator<Item = Bytes> + use<'m> {
+        let files = self.files;
+        let known = self.journal_folders.entry(folder_of(main));
+        let may_have_journals =
+            *known.or_insert_with_key(|folder| files.may_have_journal_in(folder));
+
+        with_journals(main).take(if may_have_journals { usize::MAX } else { 1 })
+    }
+
     fn is_open(&mut self, path: &Bytes) -> io::Result<bool> {
         Ok(*self.find(path)? != FoundEntry::Absent && self.files.is_open_for_writing(path))
     }
+}
+
+/// Whether a name or a path ends like that of a journal.
+pub(crate) fn has_journal_ending(name: &[u8]) -> bool {
+    JOURNAL_ENDINGS.iter().any(|ending| name.ends_with(ending.as_bytes()))
+}
+
+/// Returns the folder of a path, which is empty for the top.
+fn folder_of(path: &Bytes) -> Bytes {
+    let last_slash = path.iter().rposition(|byte| *byte == b'/');
+    path.slice(..last_slash.unwrap_or(0))
 }
 
 /// Whether the last part of a path is a name, which the rest of `..-wal` is not.

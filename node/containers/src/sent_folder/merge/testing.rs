@@ -96,6 +96,11 @@ impl NodeFiles for Tokens {
         Ok(files.any(|file| file.parent() == Some(as_path(folder)) && counts(file)))
     }
 
+    fn may_have_journal_in(&self, folder: &[u8]) -> bool {
+        let is_journal = |file: &Path| super::has_journal_ending(&super::to_bytes(file));
+        self.has_file_directly_in(folder, &is_journal).expect("a map cannot fail")
+    }
+
     fn paths_below(&self, _: &[u8]) -> io::Result<Vec<Bytes>> {
         Ok(Vec::new())
     }

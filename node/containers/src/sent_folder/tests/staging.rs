@@ -9,6 +9,8 @@ use super::{TestVolume, layer};
 use crate::{
     engine::confinement::Confinement,
     sent_folder::{
+        layer::Layer,
+        merge::NodeFiles,
         staging::{Staging, check_room},
         volume_files::{NewAccess, VolumeFiles},
     },
@@ -141,4 +143,41 @@ fn file_that_is_staged_on_another_file_system_is_copied() {
 
     assert_eq!(volume.files(), "a=2 b=1 same=1");
     assert_eq!(volume.data().join("a").metadata().unwrap().mode() & 0o777, 0o640);
+}
+
+#[test]
+fn folder_of_a_task_is_never_exchanged_for_a_staged_file() {
+    let volume = TestVolume::filled_with(OLD);
+    volume.write("uploads/photo=mine");
+    let staged = volume.top.path().join("0");
+    fs::write(&staged, "2").unwrap();
+    let access = NewAccess { owner: Confinement::default().host_owner(0, 0), mode: 0o644 };
+
+    let moved = VolumeFiles::open(&volume.data()).unwrap().move_in(&staged, b"uploads", access);
+
+    assert_eq!(moved.unwrap_err().kind(), ErrorKind::IsADirectory);
+    assert!(volume.files().contains("uploads/photo=mine"));
+}
+
+#[test]
+fn only_a_folder_with_a_journal_is_searched_for_those_of_its_files() {
+    let volume = TestVolume::filled_with("db/app=1 db/app-wal=1 site/index=1");
+    let files = VolumeFiles::open(&volume.data()).unwrap();
+
+    assert!(files.may_have_journal_in(b"db"));
+    assert!(!files.may_have_journal_in(b"site"));
+    assert!(!files.may_have_journal_in(b""));
+}
+
+#[test]
+fn layer_with_a_repeated_path_is_refused() {
+    let source = tempfile::NamedTempFile::new().unwrap();
+    let mut archive = tar::Builder::new(tempfile::tempfile().unwrap());
+    for _ in 0..2 {
+        archive.append_path_with_name(source.path(), "content/a").unwrap();
+    }
+
+    let error = Layer(archive.into_inner().unwrap()).listing().unwrap_err();
+
+    assert_eq!(error.to_string(), "it has two entries with the same path");
 }
