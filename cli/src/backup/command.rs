@@ -6,7 +6,9 @@ use clap::{Args, Subcommand};
 use protocol::swarm::{BackupList, BackupStanding, TakeOverBackupsRequest};
 use swarm_client::{Client, Error};
 
-use super::{calls, environment, fetch, init, listing, policy::PolicyFlags, recovery_files, runs};
+use super::{
+    calls, environment, fetch, import, init, listing, policy::PolicyFlags, recovery_files, runs,
+};
 use crate::{connection::Connection, question::Question, stack::ProjectFiles, text};
 
 /// The backup commands.
@@ -129,8 +131,8 @@ async fn write_recovery_file(path: &Path, connection: &Connection) -> Result<(),
     if path == Path::new("-") {
         return Err(Error::usage("name a file, which only you will be able to read"));
     }
-    let keys = calls::keys(&mut connection.open().await?).await?;
+    let keys = Box::pin(import::await_keys(&mut connection.open().await?)).await?;
 
-    recovery_files::create(path, &keys.ok_or_else(calls::no_destination)?)?;
+    recovery_files::create(path, &keys)?;
     text::print_line(recovery_files::advice(path))
 }

@@ -6,6 +6,7 @@ pub(crate) mod command;
 mod completeness;
 mod environment;
 mod fetch;
+mod import;
 mod init;
 mod listing;
 mod new_file;

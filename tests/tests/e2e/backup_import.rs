@@ -137,6 +137,17 @@ fn timer_ends_after_the_first_complete_backup_with_every_dump() {
 
 #[test]
 #[ignore = "long, and needs restic: --include-ignored"]
+fn recovery_file_waits_for_the_import() {
+    let server = OldServer::start(DUMP);
+
+    server.run("bin/systemctl enable swarm-backup.timer");
+    server.run("swarmctl backup recovery-file recovery.json");
+
+    assert_has(&server.run("cat recovery.json"), "/offsite");
+}
+
+#[test]
+#[ignore = "long, and needs restic: --include-ignored"]
 fn disabled_timer_imports_nothing_and_another_destination_stays() {
     let server = OldServer::start(DUMP);
     eventually("two looks at the timer", || {
