@@ -1,5 +1,7 @@
 //! Finds the containers of a project, and has their nodes operate on them.
 
+use futures_util::{Stream, StreamExt, stream};
+use prost::bytes::Bytes;
 use protocol::{
     exec::DATA_BYTES_MAX,
     swarm::{
@@ -13,10 +15,11 @@ use swarm_client::{
     object::{node::check_operations, task::state},
 };
 use tokio::{
-    io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    io::{self, AsyncWrite, AsyncWriteExt},
     sync::mpsc,
 };
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
 
 use super::objects;
 
@@ -47,7 +50,8 @@ pub(super) async fn operate(
     operation: Operation,
 ) -> Result<Vec<u8>, Error> {
     let mut output = Vec::new();
-    exchange(client, request_for(task, operation), io::empty(), &mut output).await?;
+    exchange(client.channel.clone(), request_for(task, operation), stream::empty(), &mut output)
+        .await?;
     Ok(output)
 }
 
@@ -58,7 +62,9 @@ pub(super) async fn read_files(
     path: String,
     archive: impl AsyncWrite + Unpin,
 ) -> Result<(), Error> {
-    exchange(client, request_for(task, Operation::ReadPath(path)), io::empty(), archive).await
+    let start = request_for(task, Operation::ReadPath(path));
+
+    exchange(client.transfer_channel().await?, start, stream::empty(), archive).await
 }
 
 /// Unpacks an archive in a folder of a container. Its files get the user of the container if `gives_files_to_user`.
@@ -67,13 +73,13 @@ pub(super) async fn write_files(
     client: &Client,
     task: &Task,
     folder: String,
-    archive: impl AsyncRead + Unpin,
+    archive: impl Stream<Item = Bytes> + Unpin,
     gives_files_to_user: bool,
 ) -> Result<(), Error> {
     let start =
         ExecStart { gives_files_to_user, ..request_for(task, Operation::WritePath(folder)) };
 
-    exchange(client, start, archive, io::sink()).await
+    exchange(client.transfer_channel().await?, start, archive, io::sink()).await
 }
 
 fn request_for(task: &Task, operation: Operation) -> ExecStart {
@@ -81,25 +87,24 @@ fn request_for(task: &Task, operation: Operation) -> ExecStart {
 }
 
 async fn exchange(
-    client: &Client,
+    channel: Channel,
     start: ExecStart,
-    mut input: impl AsyncRead + Unpin,
+    input: impl Stream<Item = Bytes> + Unpin,
     mut output: impl AsyncWrite + Unpin,
 ) -> Result<(), Error> {
     let task_id = start.task_id.clone();
 
     let (sender, requests) = mpsc::channel::<ExecInput>(QUEUED_PARTS_MAX);
     sender.try_send(Input::Start(start).into()).expect("a new channel has room");
-    let mut answers = ExecClient::new(client.channel.clone())
-        .run(ReceiverStream::new(requests))
-        .await?
-        .into_inner();
+    let mut answers =
+        ExecClient::new(channel).run(ReceiverStream::new(requests)).await?.into_inner();
 
+    let mut parts = input.flat_map(|data| stream::iter(divide(&data)));
     let mut has_input = true;
     while let Some(answer) = answers.message().await? {
         match answer.output {
             Some(Output::Credits(count)) if has_input => {
-                has_input = send_parts(&mut input, count, &sender).await?
+                has_input = send_parts(&mut parts, count, &sender).await;
             }
             Some(Output::Stdout(data)) => output.write_all(&data).await?,
             Some(Output::ExitCode(0)) => return Ok(()),
@@ -110,20 +115,25 @@ async fn exchange(
     Err(Error::Failed(format!("the node of task {task_id} has not finished: try again")))
 }
 
-/// Sends at most `count` parts. Returns whether more follow.
+/// Divides data into parts that each fit a message.
+fn divide(data: &Bytes) -> Vec<Bytes> {
+    data.chunks(DATA_BYTES_MAX).map(|part| data.slice_ref(part)).collect()
+}
+
+/// Sends at most `count` parts, of which an empty one marks the end. Returns whether more follow.
 async fn send_parts(
-    input: &mut (impl AsyncRead + Unpin),
+    parts: &mut (impl Stream<Item = Bytes> + Unpin),
     count: u32,
     sender: &mpsc::Sender<ExecInput>,
-) -> io::Result<bool> {
+) -> bool {
     for _ in 0..count {
-        let mut part = Vec::with_capacity(DATA_BYTES_MAX);
-        let bytes = input.take(DATA_BYTES_MAX as u64).read_buf(&mut part).await?;
+        let part = parts.next().await.unwrap_or_default();
+        let is_end = part.is_empty();
 
         // If the call has ended, its answers say why.
-        if sender.send(Input::Stdin(part.into()).into()).await.is_err() || bytes == 0 {
-            return Ok(false);
+        if sender.send(Input::Stdin(part).into()).await.is_err() || is_end {
+            return false;
         }
     }
-    Ok(true)
+    true
 }

@@ -1,6 +1,7 @@
 //! `swarmctl stack`: applications from compose files.
 
 mod aftermath;
+mod archived_file;
 mod changes;
 mod command_line;
 mod command_runner;

@@ -1,24 +1,30 @@
 //! `volume export` and `volume import`.
 
 use std::{
+    convert::Infallible,
     fs::File,
     io::{self, IsTerminal, Read, Write},
     path::{Path, PathBuf},
     thread,
+    time::Duration,
 };
 
 use clap::Args;
 use futures_util::{StreamExt, stream};
+use prost::bytes::Bytes;
 use protocol::{
     finding::FindingCode,
     local_volume::{ArchiveChecksum, PART_BYTES_MAX},
-    swarm::{ArchivePart, ExportVolumeRequest, ImportVolumeRequest},
+    swarm::{
+        ArchivePart, ExportVolumeRequest, ImportVolumeRequest, volume_data_client::VolumeDataClient,
+    },
 };
 use swarm_client::{Client, Error};
 use tempfile::NamedTempFile;
 use tokio::{
     sync::{mpsc, oneshot},
     task::spawn_blocking,
+    time::sleep,
 };
 
 use super::{
@@ -33,6 +39,9 @@ const QUEUED_PARTS_MAX: usize = 4;
 
 /// How many parts that have arrived are written together. Each write is handed to another thread.
 const WRITTEN_PARTS_MAX: usize = 16;
+
+/// The pause before the first flush of an archive that is still arriving.
+const FIRST_FLUSH_DELAY: Duration = Duration::from_millis(100);
 
 /// `volume export`.
 #[derive(Args)]
@@ -131,11 +140,26 @@ async fn download_to_file(
             return Err(Error::Failed("the export was interrupted".to_owned()));
         }
         outcome = download(client, request, output) => outcome?,
+        Err(error) = keep_flushing(&file) => return Err(unwritable(error)),
     }
 
     file.as_file().sync_all().map_err(unwritable)?;
     file.persist(path).map_err(unwritable)?;
     Ok(())
+}
+
+/// Lets the disk work during the download, so that less is left for the last flush. The pauses grow, because some remote
+/// file systems upload the whole file each time.
+async fn keep_flushing(file: &NamedTempFile) -> io::Result<Infallible> {
+    let mut pause = FIRST_FLUSH_DELAY;
+    loop {
+        sleep(pause).await;
+        pause += pause / 2;
+
+        // An error is reported once for each open file, and the last flush must see it too.
+        let reopened = file.reopen()?;
+        spawn_blocking(move || reopened.sync_data()).await??;
+    }
 }
 
 /// Copies the archive of a volume to `output`. Fails unless its last part arrives with the right checksum.
@@ -144,20 +168,21 @@ async fn download(
     request: ExportVolumeRequest,
     mut output: impl Write + Send + 'static,
 ) -> Result<(), Error> {
-    let answer = client.volume_data().export_volume(request).await.map_err(call_error)?;
+    let mut volumes = VolumeDataClient::new(client.transfer_channel().await?);
+    let answer = volumes.export_volume(request).await.map_err(call_error)?;
     let mut parts = answer.into_inner().ready_chunks(WRITTEN_PARTS_MAX);
 
     let mut checksum = ArchiveChecksum::default();
     let mut is_complete = false;
     while let Some(arrived) = parts.next().await {
-        let mut data = Vec::with_capacity(arrived.len() * PART_BYTES_MAX);
+        let mut data = Vec::new();
         for part in arrived {
             let part = part.map_err(call_error)?;
             is_complete = checksum.verify(&part).map_err(|why| Error::Failed(why.to_owned()))?;
             if !part.warning.is_empty() {
                 text::findings::print(&[FindingCode::VolumeTransfer.general(&part.warning)]);
             }
-            data.extend_from_slice(&part.data);
+            data.push(part.data);
         }
         output = write_data(output, data).await.map_err(unwritable)?;
     }
@@ -170,9 +195,9 @@ async fn download(
 
 /// Writes a piece of the archive to `output`, and returns `output` for the next one. The write runs on another
 /// thread: a slow reader can block it, and this thread must keep answering the pings of the connection.
-async fn write_data<W: Write + Send + 'static>(mut output: W, data: Vec<u8>) -> io::Result<W> {
+async fn write_data<W: Write + Send + 'static>(mut output: W, data: Vec<Bytes>) -> io::Result<W> {
     let writing = spawn_blocking(move || {
-        output.write_all(&data)?;
+        data.iter().try_for_each(|part| output.write_all(part))?;
         output.flush()?;
         Ok(output)
     });
@@ -206,7 +231,7 @@ pub(super) async fn import(client: &mut Client, flags: ImportVolume) -> Result<(
     let requests = stream::iter([first]).chain(data);
 
     // A read error has precedence, because the leader would only see an incomplete archive.
-    let mut volumes = client.volume_data();
+    let mut volumes = VolumeDataClient::new(client.transfer_channel().await?);
     tokio::select! {
         biased;
         Ok(Err(error)) = read_outcome => {

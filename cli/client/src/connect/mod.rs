@@ -1,4 +1,4 @@
-//! The connection to a manager: HTTP/2 inside TLS.
+//! The connection to a manager: HTTP/2 inside TLS, apart from transfers on the control socket.
 //!
 //! Access to the control socket is full access to the cluster, so the client verifies nothing there and accepts
 //! any manager certificate.
@@ -147,6 +147,15 @@ impl Client {
     /// Whether this client uses the control socket, and so runs on the machine of its manager.
     pub fn is_local(&self) -> bool {
         matches!(self.target, Target::Socket(_))
+    }
+
+    /// Returns a channel for a call that carries much data. On the control socket, this is a new connection without TLS.
+    /// Encryption protects nothing there, and takes much of a transfer's time. SwarmKit needs TLS, but has no such calls.
+    pub async fn transfer_channel(&self) -> Result<Channel, Error> {
+        let Target::Socket(path) = &self.target else { return Ok(self.channel.clone()) };
+
+        let stream = UnixStream::connect(path).await.map_err(|error| unreachable(path, &error))?;
+        channel(stream, &self.target).await.map_err(|error| not_a_manager(path, &error))
     }
 
     /// Replaces the connection, for instance after a restart of the daemon.

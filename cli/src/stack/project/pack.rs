@@ -23,7 +23,10 @@ use ring::digest::{Context, Digest, SHA256, digest};
 use swarm_client::error::reason;
 use tar::{Builder, EntryType, Header, HeaderMode};
 
-use crate::image::archive::{ImageArchive, scratch_file};
+use crate::{
+    image::archive::{ImageArchive, scratch_file},
+    stack::archived_file::append_file,
+};
 
 /// The permission for all users to read a file.
 const READ_BY_ALL: u32 = 0o004;
@@ -254,15 +257,7 @@ fn append_entry<W: Write>(
         return archive.append_data(&mut header, name, io::empty());
     }
 
-    // The header states the length, so exactly that many bytes must follow.
-    let mut data = File::open(path)?.take(metadata.len());
-    archive.append_data(&mut header, name, &mut data)?;
-
-    let has_shrunk = data.limit() > 0;
-    if has_shrunk {
-        return Err(io::Error::other("it changed while it was being read; try again"));
-    }
-    Ok(())
+    append_file(archive, header, name, File::open(path)?)
 }
 
 /// Returns the mount points, and the folders around them that `top` lacks. Each folder precedes its content.

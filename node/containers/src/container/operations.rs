@@ -57,11 +57,11 @@ impl TaskContainer {
                     Ok(())
                 }
                 Operation::ExaminePath(path) => {
-                    send(&output, &self.examine_path(path).await?.encode_to_vec()).await;
+                    send(&output, self.examine_path(path).await?.encode_to_vec().into()).await;
                     Ok(())
                 }
                 Operation::ListProcesses(_) => {
-                    send(&output, self.list_processes().await?.as_bytes()).await;
+                    send(&output, self.list_processes().await?.into()).await;
                     Ok(())
                 }
                 Operation::ReadPath(path) => self.read_path(path, &output).await,
@@ -129,7 +129,7 @@ impl TaskContainer {
                 .download_from_container(id, Some(DownloadFromContainerOptions { path }))
                 .boxed();
             while let Some(part) = parts.try_next().await? {
-                send(output, &part).await;
+                send(output, part).await;
             }
             Ok(())
         };
@@ -173,8 +173,8 @@ impl TaskContainer {
 }
 
 /// If the client is gone, `operate` notices that.
-async fn send(output: &mpsc::Sender<ExecOutput>, data: &[u8]) {
+async fn send(output: &mpsc::Sender<ExecOutput>, data: Bytes) {
     for part in data.chunks(DATA_BYTES_MAX) {
-        output.send(Output::Stdout(Bytes::copy_from_slice(part)).into()).await.ok();
+        output.send(Output::Stdout(data.slice_ref(part)).into()).await.ok();
     }
 }

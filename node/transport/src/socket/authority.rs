@@ -12,12 +12,12 @@ use std::{
 };
 
 use node_os::io_delegate::delegate_async_write;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use crate::incoming::PREFACE;
 
-/// How much is read at once.
-const READ_BYTES: usize = 8 << 10;
+/// How much is read at once for rewriting. The rest of a longer frame is read without a copy.
+const READ_BYTES: usize = 4 << 10;
 
 /// The length of a frame's header.
 const HEADER_BYTES: usize = 9;
@@ -57,6 +57,22 @@ impl<S> AnyAuthority<S> {
     }
 }
 
+impl<S: AsyncRead + Unpin> AnyAuthority<S> {
+    /// Reads bytes that need no rewriting straight into the buffer of the server.
+    fn poll_read_unchanged(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let filled_before = buffer.filled().len();
+        let mut rest_of_frame = (&mut self.stream).take(self.frames.unchanged as u64);
+        ready!(Pin::new(&mut rest_of_frame).poll_read(context, buffer))?;
+
+        self.frames.unchanged -= buffer.filled().len() - filled_before;
+        Poll::Ready(Ok(()))
+    }
+}
+
 impl<S: AsyncRead + Unpin> AsyncRead for AnyAuthority<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -65,6 +81,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for AnyAuthority<S> {
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
         while this.given == this.rewritten.len() {
+            if this.frames.unchanged >= READ_BYTES {
+                return this.poll_read_unchanged(context, buffer);
+            }
+
             let mut bytes = [0; READ_BYTES];
             let mut read = ReadBuf::new(&mut bytes);
             ready!(Pin::new(&mut this.stream).poll_read(context, &mut read))?;
@@ -320,6 +340,20 @@ mod tests {
                 assert_eq!(rewritten(&[&all(&given)]), expected, "{name:x?} {flags:x}");
             }
         }
+    }
+
+    #[tokio::test]
+    async fn authority_behind_a_long_frame_is_replaced() {
+        let data = frame(0, 0, &[7; 10 * READ_BYTES]);
+        let all = |authority| {
+            [PREFACE, &data, &frame(HEADERS, END_HEADERS, &field(&[0x41], authority))].concat()
+        };
+        let sent = all("%2Fs");
+
+        let mut read = Vec::new();
+        AnyAuthority::new(&sent[..]).read_to_end(&mut read).await.unwrap();
+
+        assert_eq!(read, all("aaaa"));
     }
 
     #[test]

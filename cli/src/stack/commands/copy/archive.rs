@@ -1,14 +1,19 @@
 //! The tar archives of `cp`. Each has one file or folder at its top.
 
 use std::{
+    error::Error,
     fs::{self, File},
     io::{self, Read, Write},
-    os::unix::fs::{MetadataExt, chown},
+    iter,
+    os::unix::fs::{FileTypeExt, MetadataExt, chown},
     path::{Component, Path, PathBuf},
 };
 
 use nix::{sys::stat::Mode, unistd::mkfifo};
 use tempfile::TempDir;
+use walkdir::WalkDir;
+
+use crate::stack::archived_file::append_file;
 
 /// The setuid and setgid bits.
 const SET_ID_BITS: u32 = 0o6000;
@@ -26,33 +31,38 @@ pub(super) fn pack(source: &Path, name: &Path, output: impl Write) -> io::Result
     archive.follow_symlinks(false);
     archive.sparse(false);
 
-    let found = source.symlink_metadata()?;
-    if found.is_dir() {
-        archive.append_dir_all(name, source)?;
-    } else if found.is_file() {
-        append_file(&mut archive, name, File::open(source)?)?;
-    } else {
-        archive.append_path_with_name(source, name)?;
+    for entry in WalkDir::new(source).follow_root_links(false) {
+        let entry = entry?;
+        let inner = entry.path().strip_prefix(source).map_err(io::Error::other)?;
+        let archived_name = PathBuf::from_iter(name.iter().chain(inner));
+
+        if !archived_name.as_os_str().is_empty() {
+            append(&mut archive, entry.path(), &archived_name)?;
+        }
     }
     archive.into_inner()?.flush()
 }
 
-/// Adds a file with the length that it has now. The library would also add what a program appends during the upload.
-fn append_file(archive: &mut tar::Builder<impl Write>, name: &Path, file: File) -> io::Result<()> {
-    let found = file.metadata()?;
-    let mut header = tar::Header::new_gnu();
-    header.set_metadata(&found);
-
-    let mut data = file.take(found.len());
-    archive.append_data(&mut header, name, &mut data)?;
-
-    let has_shrunk = data.limit() > 0;
-    if has_shrunk {
-        return Err(io::Error::other(
-            "it has shrunk during the copy, which is now incomplete: try again",
-        ));
+/// Adds one entry, without the content of a folder. The library would give a pipe its local path as its name.
+fn append(archive: &mut tar::Builder<impl Write>, path: &Path, name: &Path) -> io::Result<()> {
+    let found = path.symlink_metadata()?;
+    let kind = found.file_type();
+    if kind.is_dir() || kind.is_symlink() {
+        return archive.append_path_with_name(path, name);
     }
-    Ok(())
+
+    let mut header = tar::Header::new_gnu();
+    if kind.is_file() {
+        let file = File::open(path)?;
+        header.set_metadata(&file.metadata()?);
+        append_file(archive, header, name, file)
+    } else if kind.is_fifo() {
+        header.set_metadata(&found);
+        archive.append_data(&mut header, name, io::empty())
+    } else {
+        let path = path.display();
+        Err(io::Error::other(format!("{path} is a socket or a device: copy the other files")))
+    }
 }
 
 /// The files of an archive from a container. It may contain links that lead outside of its target. So it is unpacked in an
@@ -90,7 +100,7 @@ impl UnpackedFiles {
         // Where case is ignored, as on macOS, `A` would silently replace `a`.
         archive.set_overwrite(false);
 
-        let top = unpack_entries(&mut archive, &folder)?;
+        let top = unpack_entries(&mut archive, &folder).map_err(with_cause)?;
         Ok(Self { _scratch: scratch, top, target: target.to_owned() })
     }
 
@@ -140,6 +150,14 @@ fn unpack_entries(
     Ok(top)
 }
 
+/// The text of an error of the library names only the failed step, and not its cause, such as a full disk.
+fn with_cause(error: io::Error) -> io::Error {
+    let causes = iter::successors(error.source(), |&cause| cause.source());
+    let Some(cause) = causes.last() else { return error };
+
+    io::Error::new(error.kind(), format!("{error}: {cause}"))
+}
+
 /// Whether a path is a folder, and no link to one.
 fn is_folder(path: &Path) -> bool {
     path.symlink_metadata().is_ok_and(|found| found.is_dir())
@@ -168,7 +186,7 @@ fn merge(source: &Path, target: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{FileTypeExt, symlink};
+    use std::os::unix::fs::symlink;
 
     use super::*;
 
@@ -250,15 +268,33 @@ mod tests {
                 Ok(())
             }
         }
-        let source = tempfile::NamedTempFile::new().unwrap();
-        let mut output = Appender { file: source.reopen().unwrap(), archive: Vec::new() };
+        let folder = tempfile::tempdir().unwrap();
+        let log = folder.path().join("log");
 
-        pack(source.path(), Path::new("log"), &mut output).unwrap();
+        for (source, name) in [(&*log, "log"), (folder.path(), "")] {
+            let mut output = Appender { file: File::create(&log).unwrap(), archive: Vec::new() };
 
-        assert!(
-            output.archive[512..].iter().all(|byte| *byte == 0),
-            "only the end follows the header"
-        );
+            pack(source, Path::new(name), &mut output).unwrap();
+
+            assert!(
+                output.archive[512..].iter().all(|byte| *byte == 0),
+                "only the end follows the header"
+            );
+        }
+    }
+
+    #[test]
+    fn fifo_and_link_in_a_folder_keep_their_kinds_and_names() {
+        let root = tempfile::tempdir().unwrap();
+        let [source, target] = ["source", "target"].map(|name| root.path().join(name));
+        fs::create_dir(&source).unwrap();
+        mkfifo(&source.join("pipe"), Mode::S_IRUSR).unwrap();
+        symlink("..", source.join("link")).unwrap();
+
+        unpack(&packed(&source), &target, Owners::ThisUser).unwrap();
+
+        assert!(target.join("pipe").metadata().unwrap().file_type().is_fifo());
+        assert_eq!(target.join("link").read_link().unwrap(), Path::new(".."));
     }
 
     #[test]
@@ -290,6 +326,20 @@ mod tests {
         let file = packed(&source);
 
         assert!(unpack(&file, &target, Owners::ThisUser).is_err());
+    }
+
+    #[test]
+    fn failed_unpacking_names_its_cause() {
+        let root = tempfile::tempdir().unwrap();
+        let [source, target] = ["source", "target"].map(|name| root.path().join(name));
+        fs::write(&source, "").unwrap();
+        let mut archive = tar::Builder::new(Vec::new());
+        archive.append_path_with_name(&source, "a".repeat(300)).unwrap();
+        let file = archive.into_inner().unwrap();
+
+        let error = unpack(&file, &target, Owners::ThisUser).unwrap_err();
+
+        assert!(error.to_string().contains("File name too long"), "{error}");
     }
 
     /// A file system that ignores case sees `a` and `A` in this way.

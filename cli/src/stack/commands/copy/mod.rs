@@ -4,12 +4,14 @@
 //! locks the container, a folder can fail halfway, and a destination can lie in the folder that the engine is reading.
 
 mod archive;
+mod interruption;
 mod pipe;
+mod spool;
 
 use std::{
     fs,
     fs::File,
-    io::{self, BufReader, BufWriter, Read, Seek, Write},
+    io::{self, BufWriter, Seek, Write},
     path::{Path, PathBuf},
 };
 
@@ -26,13 +28,14 @@ use swarm_client::{
 
 use self::{
     archive::{Owners, UnpackedFiles},
+    interruption::{download_until, unpack_until},
     pipe::{BUFFER_BYTES, PipeReader, PipeWriter},
 };
 use super::{exec::running_task, ps::current_tasks, target::DeployedProject};
 use crate::stack::containers::{check_nodes, operate, read_files, started_tasks, write_files};
 use crate::{
     connection::Connection,
-    image::{archive::scratch_file, push::blocking},
+    signals::Signals,
     stack::{files::ProjectFiles, objects},
     text,
 };
@@ -119,17 +122,19 @@ impl CopyFiles {
         let unwritable = |error| Error::Failed(format!("cannot write {shown_target}: {error}"));
 
         let files = if examine(client, &task, &source).await?.is_folder {
-            let file = BufReader::with_capacity(
-                BUFFER_BYTES,
-                download_archive(client, &task, source).await?,
-            );
-            UnpackedFiles::unpack(file, &target, owners).map_err(unwritable)?
+            let file = download_archive(client, &task, source).await?;
+            let mut signals = Signals::catch()?;
+            unpack_until(signals.next_ending(), file, target, owners, unwritable).await?
         } else {
-            let download = |output| until_ctrl_c(read_files(client, &task, source, output));
+            let mut signals = Signals::catch()?;
+            let signal = signals.next_ending();
+            let download =
+                |output| download_until(signal, read_files(client, &task, source, output));
             let unpack =
                 move |input: &mut PipeReader| UnpackedFiles::unpack(input, &target, owners);
             pipe::receive(download, unpack, unwritable).await?
         };
+        // Signals stay caught, so that the copy is not left half in place.
         files.move_into_place().map_err(unwritable)
     }
 
@@ -150,7 +155,8 @@ impl CopyFiles {
             return Ok(());
         }
 
-        let given = blocking(|| Ok(spool(io::stdin())?)).await?;
+        let copy_input = |file: &mut File| io::copy(&mut io::stdin(), file).map(drop);
+        let given = spool::fill(spool::create()?, "standard input", copy_input).await?;
         for task in &tasks {
             self.upload_archive(client, task, path.to_owned(), given.try_clone()?).await?;
         }
@@ -231,9 +237,10 @@ impl CopyFiles {
             return pipe::send(pack, upload, unreadable).await;
         }
 
-        let file = scratch_file()?;
-        let output = BufWriter::with_capacity(BUFFER_BYTES, file.try_clone()?);
-        blocking(move || Ok(archive::pack(&source, &name, output))).await?.map_err(unreadable)?;
+        let pack = move |file: &mut File| {
+            archive::pack(&source, &name, BufWriter::with_capacity(BUFFER_BYTES, file))
+        };
+        let file = spool::fill(spool::create()?, &self.source, pack).await?;
         self.upload_archive(client, task, folder, file).await
     }
 
@@ -251,23 +258,21 @@ impl CopyFiles {
             io::copy(&mut file, &mut output).and_then(|_| output.flush())
         };
         let upload = |input| write_files(client, task, folder, input, self.archive);
-        pipe::send(read, upload, Error::from).await
+        pipe::send(read, upload, |error| spool::unusable(&error)).await
     }
 }
 
 /// Returns a temporary file with the archive of a path in a container.
 async fn download_archive(client: &Client, task: &Task, path: String) -> Result<File, Error> {
-    let download = |output| read_files(client, task, path, output);
-    pipe::receive(download, |input| spool(input), Error::from).await
-}
+    let mut file = spool::create()?;
+    let save = move |input: &mut PipeReader| -> io::Result<File> {
+        io::copy(input, &mut file)?;
+        file.rewind()?;
+        Ok(file)
+    };
 
-/// Turns Ctrl-C into an error, so that the half-written file is deleted.
-async fn until_ctrl_c(work: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
-    tokio::select! {
-        biased;
-        _ = tokio::signal::ctrl_c() => Err(Error::Failed("the copy was interrupted".to_owned())),
-        outcome = work => outcome,
-    }
+    let download = |output| read_files(client, task, path, output);
+    pipe::receive(download, save, |error| spool::unusable(&error)).await
 }
 
 /// Returns the path that the copy of `source` gets. It goes into an existing folder, unless only its content is meant.
@@ -282,14 +287,6 @@ async fn examine(client: &Client, task: &Task, path: &str) -> Result<ContainerPa
     let answer = operate(client, task, Operation::ExaminePath(path.to_owned())).await?;
     ContainerPath::decode(&*answer)
         .map_err(|error| Error::Failed(format!("cannot examine {path}: {error}")))
-}
-
-/// Returns a temporary file with all of the input, ready to be read.
-fn spool(mut input: impl Read) -> io::Result<File> {
-    let mut file = scratch_file()?;
-    io::copy(&mut input, &mut file)?;
-    file.rewind()?;
-    Ok(file)
 }
 
 #[cfg(test)]

@@ -1,12 +1,15 @@
 //! Connects a call that carries an archive with the thread that packs or unpacks it, so that both work at once.
 
-use std::io::{self, BufReader, BufWriter, ErrorKind};
+use std::io::{self, BufReader, BufWriter, ErrorKind, Write};
 
+use prost::bytes::Bytes;
 use swarm_client::Error;
 use tokio::{
     io::{DuplexStream, duplex},
     join,
+    sync::mpsc,
 };
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::SyncIoBridge;
 
 use crate::image::push::blocking;
@@ -18,18 +21,33 @@ const PIPE_BYTES: usize = 2 << 20;
 pub(super) const BUFFER_BYTES: usize = 256 << 10;
 
 pub(super) type PipeReader = BufReader<SyncIoBridge<DuplexStream>>;
-pub(super) type PipeWriter = BufWriter<SyncIoBridge<DuplexStream>>;
+pub(super) type PipeWriter = BufWriter<PieceSender>;
+
+/// Passes on each write as one piece, which the call sends without a further copy.
+pub(super) struct PieceSender(mpsc::Sender<Bytes>);
+
+impl Write for PieceSender {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        self.0.blocking_send(Bytes::copy_from_slice(data)).map_err(|_| ErrorKind::BrokenPipe)?;
+        Ok(data.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
 
 /// Uploads what `write` writes on another thread. `explain` gets the error of `write`, which has precedence.
 pub(super) async fn send<F: Future<Output = Result<(), Error>>>(
     write: impl FnOnce(PipeWriter) -> io::Result<()> + Send + 'static,
-    upload: impl FnOnce(DuplexStream) -> F,
+    upload: impl FnOnce(ReceiverStream<Bytes>) -> F,
     explain: impl FnOnce(io::Error) -> Error,
 ) -> Result<(), Error> {
-    let (call_end, thread_end) = duplex(PIPE_BYTES);
-    let output = BufWriter::with_capacity(BUFFER_BYTES, SyncIoBridge::new(thread_end));
+    let (sender, pieces) = mpsc::channel(PIPE_BYTES / BUFFER_BYTES);
+    let output = BufWriter::with_capacity(BUFFER_BYTES, PieceSender(sender));
 
-    let (written, uploaded) = join!(biased; blocking(move || Ok(write(output))), upload(call_end));
+    let writing = blocking(move || Ok(write(output)));
+    let (written, uploaded) = join!(biased; writing, upload(pieces.into()));
     match written? {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(explain(error)),
         // A broken pipe means that the upload has ended first.
@@ -71,7 +89,8 @@ pub(super) async fn receive<T: Send + 'static, F: Future<Output = Result<(), Err
 mod tests {
     use std::io::Read;
 
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use futures_util::StreamExt;
+    use tokio::io::AsyncWriteExt;
 
     use super::*;
 
@@ -87,8 +106,8 @@ mod tests {
     #[tokio::test]
     async fn local_failure_ends_the_upload_and_names_its_own_cause() {
         let write = |_| Err(io::Error::other("unreadable"));
-        let upload = async |mut input: DuplexStream| {
-            input.read_to_end(&mut Vec::new()).await?;
+        let upload = async |input: ReceiverStream<Bytes>| {
+            input.count().await;
             Err(failed("no archive"))
         };
 
