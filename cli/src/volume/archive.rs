@@ -1,7 +1,6 @@
 //! `volume export` and `volume import`.
 
 use std::{
-    convert::Infallible,
     fs::File,
     io::{self, IsTerminal, Read, Write},
     path::{Path, PathBuf},
@@ -24,7 +23,7 @@ use tempfile::NamedTempFile;
 use tokio::{
     sync::{mpsc, oneshot},
     task::spawn_blocking,
-    time::sleep,
+    time::{Instant, sleep},
 };
 
 use super::{
@@ -40,8 +39,11 @@ const QUEUED_PARTS_MAX: usize = 4;
 /// How many parts that have arrived are written together. Each write is handed to another thread.
 const WRITTEN_PARTS_MAX: usize = 16;
 
-/// The pause before the first flush of an archive that is still arriving.
-const FIRST_FLUSH_DELAY: Duration = Duration::from_millis(100);
+/// The pause between two flushes of an archive that is still arriving.
+const FLUSH_INTERVAL: Duration = Duration::from_millis(50);
+
+/// These flushes end after one that takes longer, because some remote file systems upload the whole file each time.
+const FLUSH_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// `volume export`.
 #[derive(Args)]
@@ -148,17 +150,19 @@ async fn download_to_file(
     Ok(())
 }
 
-/// Lets the disk work during the download, so that less is left for the last flush. The pauses grow, because some remote
-/// file systems upload the whole file each time.
-async fn keep_flushing(file: &NamedTempFile) -> io::Result<Infallible> {
-    let mut pause = FIRST_FLUSH_DELAY;
+/// Lets the disk work during the download, so that less is left for the last flush.
+async fn keep_flushing(file: &NamedTempFile) -> io::Result<()> {
     loop {
-        sleep(pause).await;
-        pause += pause / 2;
+        sleep(FLUSH_INTERVAL).await;
 
+        let began = Instant::now();
         // An error is reported once for each open file, and the last flush must see it too.
         let reopened = file.reopen()?;
         spawn_blocking(move || reopened.sync_data()).await??;
+
+        if began.elapsed() > FLUSH_TIME_MAX {
+            return Ok(());
+        }
     }
 }
 
