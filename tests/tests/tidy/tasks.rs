@@ -12,6 +12,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("node/os/src/companion/hung.rs", 1, "one look at a process, after ten seconds"),
     ("node/os/src/companion/started.rs", 1, "only waits for a process"),
     ("node/network/src/resolver/server.rs", 4, "another process, which replaces ended listeners"),
+    ("node/containers/src/engine/read_ahead.rs", 1, "one answer, whose reader repeats a panic"),
     ("node/containers/src/streams/exec.rs", 1, "one call of the engine"),
     ("node/containers/src/images/mod.rs", 1, "one pull, which is repeated after a panic"),
     ("node/containers/src/streams/log_rotation.rs", 1, "one probe, whose caller repeats a panic"),

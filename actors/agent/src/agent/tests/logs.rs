@@ -199,15 +199,16 @@ fn all_subscriptions_share_one_rate() {
 
 #[test]
 fn ids_beside_short_lines_do_not_count_for_the_rate() {
-    const LINES: usize = 20_000;
+    const LINES: usize = 500;
 
     simulate(async || {
         let node = Node::default();
-        assign(&node, &["a"]);
+        let long_id = "a".repeat(1000);
+        assign(&node, &[&long_id]);
         let _tree = node.boot();
         until_running(&node, 2).await;
         for _ in 0..LINES {
-            print(&node, "a", "x");
+            print(&node, &long_id, "x");
         }
 
         node.manager.subscribe(subscription("1", LogSubscriptionOptions::default()));
