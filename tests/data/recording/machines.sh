@@ -138,6 +138,16 @@ start_cluster() {
     swarmctl cluster ca --rotate
 }
 
+# The chat accepts only the test message, so the notice of the next problem stays in the outbox.
+leave_notice_undelivered() {
+    printf 'HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n' >"$work/answer"
+    on_machine busybox nc -l -p 8099 -e sh -c "sleep 1; cat $work/answer" &
+    await swarmctl cluster update default --notify http://127.0.0.1:8099/planted
+
+    swarmctl cluster update default --backup-due 1s
+    sleep 70
+}
+
 # `save_backup FILE FLAGS...`
 save_backup() {
     swarmctl cluster backup --volumes --passphrase-file "$data/passphrase" "${@:2}" - >"$data/$1"

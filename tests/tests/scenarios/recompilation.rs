@@ -14,7 +14,7 @@ use rollout::{NAMESPACE_LABEL, compare};
 use tests::recorded;
 
 /// The folders in `tests/data` with a backup. Each backup is of the same cluster as the state directory of its release.
-const RELEASES: [&str; 5] = ["a536225", "fb62fae", "8d703e65", "e50676cc", "152c7d99"];
+const RELEASES: [&str; 6] = ["a536225", "fb62fae", "8d703e65", "e50676cc", "152c7d99", "49ae928f"];
 
 /// The tests share the stores, because the key of each backup takes a second to derive.
 static STORES: LazyLock<Vec<View>> = LazyLock::new(|| {
@@ -68,7 +68,12 @@ fn lifted_facts_generate_the_stored_labels() {
             for (old, new) in kept_specs(stored).into_iter().zip(kept_specs(lifted)) {
                 let mut generated = without_generated_labels(new);
                 generated.edit_facts(|_| {});
-                generated.forget_facts();
+
+                // Releases before 0.7 have stored only the labels.
+                let has_stored_facts = old.compose.as_deref().is_some_and(|facts| facts.is_typed);
+                if !has_stored_facts {
+                    generated.forget_facts();
+                }
 
                 assert_eq!(generated, *old, "{}", stored.name());
             }

@@ -7,6 +7,7 @@ mod notifications;
 mod project;
 mod project_data;
 mod project_records;
+mod repositories;
 mod requests;
 mod server;
 mod site;

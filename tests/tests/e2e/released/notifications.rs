@@ -67,7 +67,7 @@ fn check_nightly_backup() {
 }
 
 /// Gives a new server the state, the volumes and the directly mounted folder in a backup.
-fn restore(server: &mut Server, backup: &str) {
+pub(super) fn restore(server: &mut Server, backup: &str) {
     fs::remove_dir_all(server.projects().join("shop/reports")).expect("the release has created it");
     server.restore_state(backup);
 
@@ -86,7 +86,7 @@ fn check_data(server: &Server) {
 }
 
 /// The chat was unreachable when the backup became overdue.
-fn check_undelivered_notice(server: &Server) {
+pub(super) fn check_undelivered_notice(server: &Server) {
     let listener = within(&server.engine.network(), || TcpListener::bind("127.0.0.1:8099"));
 
     Chat::on(listener.expect("the port is free")).await_message("backup overdue");

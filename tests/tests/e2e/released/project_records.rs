@@ -81,7 +81,7 @@ fn check_crash(server: &Server) {
 }
 
 /// The cluster itself remembers the protection, so this file does not ask for it.
-fn check_protection(server: &Server) {
+pub(super) fn check_protection(server: &Server) {
     server.write("shop/bare.yaml", "{name: shop, services: {db: {image: 'database:1'}}}");
 
     for (line, reason) in [("down -v --yes", "protected"), (UP, "volume shop_journal")] {
