@@ -16,8 +16,10 @@ use crate::text;
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(60);
 
 const NOT_IMPORTED: &str = "the cluster has no destination for backups yet: try again once \
-    `swarmctl cluster status` says that the settings of the nightly backup are imported. Only if \
-    you have no nightly backup of release 0.6, run `swarmctl backup init DESTINATION`";
+    `swarmctl cluster status` says that the settings of the nightly backup are imported. If it \
+    does not mention them, check that swarm-backup.timer is enabled, and that SWARM_SOCKET in \
+    /etc/default/swarm-backup is that of this daemon. Only if you have no \
+    nightly backup of release 0.6, run `swarmctl backup init DESTINATION`";
 
 /// Returns the keys of the backups. If the cluster may be about to import them, it waits for that.
 pub(super) async fn await_keys(client: &mut Client) -> Result<BackupKeys, Error> {
