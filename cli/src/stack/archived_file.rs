@@ -8,6 +8,19 @@ use std::{
 
 use tar::{Builder, Header};
 
+/// Adds a file with the metadata that it has when it is opened.
+pub(super) fn append_whole_file(
+    archive: &mut Builder<impl Write>,
+    path: &Path,
+    name: &Path,
+) -> io::Result<()> {
+    let file = File::open(path)?;
+    let mut header = Header::new_gnu();
+    header.set_metadata(&file.metadata()?);
+
+    append_file(archive, header, name, file)
+}
+
 /// Adds exactly as many bytes of a file as `header` states. The library would add all that it can read, which damages
 /// the archive if the length of the file has changed.
 pub(super) fn append_file(

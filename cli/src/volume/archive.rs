@@ -4,6 +4,7 @@ use std::{
     fs::File,
     io::{self, IsTerminal, Read, Write},
     path::{Path, PathBuf},
+    sync::Arc,
     thread,
     time::Duration,
 };
@@ -152,13 +153,15 @@ async fn download_to_file(
 
 /// Lets the disk work during the download, so that less is left for the last flush.
 async fn keep_flushing(file: &NamedTempFile) -> io::Result<()> {
+    // An error is reported once for each open file, and the last flush must see it too.
+    let reopened = Arc::new(file.reopen()?);
+
     loop {
         sleep(FLUSH_INTERVAL).await;
 
         let began = Instant::now();
-        // An error is reported once for each open file, and the last flush must see it too.
-        let reopened = file.reopen()?;
-        spawn_blocking(move || reopened.sync_data()).await??;
+        let flushed = reopened.clone();
+        spawn_blocking(move || flushed.sync_data()).await??;
 
         if began.elapsed() > FLUSH_TIME_MAX {
             return Ok(());

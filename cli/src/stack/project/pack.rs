@@ -25,7 +25,7 @@ use tar::{Builder, EntryType, Header, HeaderMode};
 
 use crate::{
     image::archive::{ImageArchive, scratch_file},
-    stack::archived_file::append_file,
+    stack::archived_file::{append_file, append_whole_file},
 };
 
 /// The permission for all users to read a file.
@@ -162,8 +162,7 @@ pub(super) fn image(source: &Path, platform: &Platform) -> io::Result<ImageArchi
 
 fn archive_of_file<W: Write>(file: &Path, output: W) -> io::Result<W> {
     let mut archive = Builder::new(output);
-    archive.sparse(false);
-    archive.append_path_with_name(file, Path::new(FILL_FOLDER).join(FILE_NAME))?;
+    append_whole_file(&mut archive, file, &Path::new(FILL_FOLDER).join(FILE_NAME))?;
     archive.into_inner()
 }
 

@@ -2,7 +2,7 @@
 
 use std::{
     error::Error,
-    fs::{self, File},
+    fs,
     io::{self, Read, Write},
     iter,
     os::unix::fs::{FileTypeExt, MetadataExt, chown},
@@ -10,10 +10,11 @@ use std::{
 };
 
 use nix::{sys::stat::Mode, unistd::mkfifo};
+use rustix::fs::{lstat, major, minor};
 use tempfile::TempDir;
 use walkdir::WalkDir;
 
-use crate::stack::archived_file::append_file;
+use crate::stack::archived_file::append_whole_file;
 
 /// The setuid and setgid bits.
 const SET_ID_BITS: u32 = 0o6000;
@@ -32,18 +33,25 @@ pub(super) fn pack(source: &Path, name: &Path, output: impl Write) -> io::Result
     archive.sparse(false);
 
     for entry in WalkDir::new(source).follow_root_links(false) {
-        let entry = entry?;
+        let entry = entry.map_err(|error| with_cause(error.into()))?;
         let inner = entry.path().strip_prefix(source).map_err(io::Error::other)?;
         let archived_name = PathBuf::from_iter(name.iter().chain(inner));
 
-        if !archived_name.as_os_str().is_empty() {
-            append(&mut archive, entry.path(), &archived_name)?;
+        if archived_name.as_os_str().is_empty() {
+            continue;
         }
+
+        // The caller names only the source.
+        let with_name = |error: io::Error| match entry.depth() {
+            0 => error,
+            _ => io::Error::new(error.kind(), format!("{}: {error}", inner.display())),
+        };
+        append(&mut archive, entry.path(), &archived_name).map_err(with_name)?;
     }
     archive.into_inner()?.flush()
 }
 
-/// Adds one entry, without the content of a folder. The library would give a pipe its local path as its name.
+/// Adds one entry, without the content of a folder. The library would give a pipe or a device its local path as its name.
 fn append(archive: &mut tar::Builder<impl Write>, path: &Path, name: &Path) -> io::Result<()> {
     let found = path.symlink_metadata()?;
     let kind = found.file_type();
@@ -51,18 +59,19 @@ fn append(archive: &mut tar::Builder<impl Write>, path: &Path, name: &Path) -> i
         return archive.append_path_with_name(path, name);
     }
 
-    let mut header = tar::Header::new_gnu();
-    if kind.is_file() {
-        let file = File::open(path)?;
-        header.set_metadata(&file.metadata()?);
-        append_file(archive, header, name, file)
-    } else if kind.is_fifo() {
-        header.set_metadata(&found);
-        archive.append_data(&mut header, name, io::empty())
-    } else {
-        let path = path.display();
-        Err(io::Error::other(format!("{path} is a socket or a device: copy the other files")))
+    if kind.is_socket() {
+        return Err(io::Error::other("it is a socket: copy the other files"));
     }
+    if kind.is_file() {
+        return append_whole_file(archive, path, name);
+    }
+
+    let device = lstat(path)?.st_rdev;
+    let mut header = tar::Header::new_gnu();
+    header.set_metadata(&found);
+    header.set_device_major(major(device))?;
+    header.set_device_minor(minor(device))?;
+    archive.append_data(&mut header, name, io::empty())
 }
 
 /// The files of an archive from a container. It may contain links that lead outside of its target. So it is unpacked in an
@@ -186,7 +195,7 @@ fn merge(source: &Path, target: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
+    use std::{fs::File, os::unix::fs::symlink};
 
     use super::*;
 
@@ -295,6 +304,28 @@ mod tests {
 
         assert!(target.join("pipe").metadata().unwrap().file_type().is_fifo());
         assert_eq!(target.join("link").read_link().unwrap(), Path::new(".."));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn device_is_packed_with_its_name_and_numbers() {
+        let archive = packed(Path::new("/dev/null"));
+
+        let header = tar::Header::from_byte_slice(&archive[..512]);
+        assert_eq!(header.path().unwrap(), Path::new("top"));
+        assert_eq!(header.entry_type(), tar::EntryType::Char);
+        assert_eq!(header.device_major().unwrap(), Some(1));
+        assert_eq!(header.device_minor().unwrap(), Some(3));
+    }
+
+    #[test]
+    fn failed_packing_names_the_entry_and_the_cause() {
+        let folder = tempfile::tempdir().unwrap();
+        std::os::unix::net::UnixListener::bind(folder.path().join("api")).unwrap();
+        let error_of = |source: &Path| pack(source, Path::new("top"), io::sink()).unwrap_err();
+
+        assert!(error_of(folder.path()).to_string().starts_with("api: it is a socket"));
+        assert!(error_of(&folder.path().join("gone")).to_string().contains("No such file"));
     }
 
     #[test]
